@@ -1,5 +1,6 @@
 /** Restores a replica's taps when the host's network is restarted. It has the privileges for that, which the daemon lacks. */
 import { spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
 
 import { restoreTap } from '../adapters/host/bridge.js';
 import { parseConfig } from '../api/config/config.js';
@@ -10,6 +11,7 @@ import { nodeNamed } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
+import { parsePort } from '../lib/bridge-port.js';
 import type { JoinedTap } from '../lib/bridge-port.js';
 import { formatError } from '../lib/errors.js';
 import { sleep } from '../lib/time.js';
@@ -26,7 +28,7 @@ export async function watchTaps(
   const changes = new LinkChanges();
   const failures = new Map<string, string>();
   let taps: readonly JoinedTap[] = [];
-  for (; ; await changes.next()) {
+  for (; ; await changes.next(taps)) {
     // As the daemon runs: falcon.json may have edits that were not applied.
     const config = await host.ask('config').then(parseConfig, () => null);
     if (config !== null) taps = tapsOf(config, withBridges(config, nodeNamed(config, node.name)));
@@ -64,21 +66,25 @@ function restore(joined: JoinedTap, failures: Map<string, string>, say: Say): vo
 
 /** Changes of VLANs and of Open vSwitch are not announced, and are found by the timer. */
 class LinkChanges {
-  private readonly monitor = spawn('setpriv', ['--pdeathsig', 'KILL', 'ip', 'monitor', 'link'], {
+  private readonly monitor = spawn('setpriv', ['--pdeathsig', 'KILL', 'ip', '-oneline', 'monitor', 'link'], {
     stdio: ['ignore', 'pipe', 'ignore'],
   });
+  private names = new Set<string>();
   private changed = false;
   private wake = (): void => undefined;
 
   constructor() {
     this.monitor.on('error', () => undefined);
-    this.monitor.stdout.on('data', () => {
+    createInterface(this.monitor.stdout).on('line', (line) => {
+      if (!this.names.has(/\d+: ([^:@]+)/.exec(line)?.[1] ?? '')) return;
       this.changed = true;
       this.wake();
     });
   }
 
-  async next(): Promise<void> {
+  /** Returns when one of these taps or their bridges has changed, or after a while. */
+  async next(taps: readonly JoinedTap[]): Promise<void> {
+    this.names = new Set(taps.flatMap(({ tap, bridge }) => [tap, parsePort(bridge).bridge]));
     if (!this.changed)
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, bounds.tapLookMs);
