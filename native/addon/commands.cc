@@ -154,6 +154,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"setMembers", [](In f) {
        return Call(&Plane::SetMembers, f.Number("members"), f.Number<uint32_t>("voters")); }},
     {"releaseOutput", ReleaseOutput},
+    {"requireLoggedInput", [](In f) { return Call(&Plane::RequireLoggedInput, f.Flag("required")); }},
     {"admitInput", [](In f) { return Call(&Plane::AdmitInput, f.Flag("admit")); }},
     {"setGuest", [](In f) {
        return Call(&Plane::SetGuest, f.Number<GuestMode>("mode"), f.Number("bootOp")); }},

@@ -14,6 +14,7 @@ constexpr Nanoseconds kIdleSleep = 50 * kMillisecond;
 // The longest deferrals of the log. Each commit wakes several threads on every member.
 constexpr Nanoseconds kDefer = 40 * kMillisecond;
 constexpr Nanoseconds kIdleDefer = 400 * kMillisecond;
+constexpr Nanoseconds kProgressInterval = 100 * kMillisecond;
 
 }  // namespace
 
@@ -155,6 +156,17 @@ int DataPlane::PollOutput(Nanoseconds now) {
   return done;
 }
 
+// Without frames the log would stand still, and not expose a rollback of this host. So it gets an
+// empty entry after traffic, unless the epochs show that the guest has flushed no disk.
+void DataPlane::LogProgress(Nanoseconds now) {
+  const uint64_t traffic = port_.unlogged_traffic();
+  if (traffic <= progress_traffic_ || now - progress_at_ < kProgressInterval) return;
+  if (!gate_.open() || stream_.ShowsNoFlushSince(progress_at_ + 1)) return;
+  if (!Propose(EntryKind::kNoop, {})) return;
+  progress_at_ = now;
+  progress_traffic_ = traffic;
+}
+
 int DataPlane::PollOnce(Nanoseconds now) {
   if (events_.failed()) return stream_.PollStandby(now);
   ++polls_;
@@ -189,6 +201,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += stream_.PollStandby(now);
   done += PollOutput(now);
   stream_.RequestIfDue(now);
+  LogProgress(now);
   // Only the log's progress exposes a rollback of the primary, so it must follow a flush soon.
   const bool lazy = gate_.idle() && stream_.ShowsNoFlushSince(now - kIdleDefer);
   const Nanoseconds defer = lazy ? kIdleDefer : kDefer;

@@ -72,6 +72,7 @@ class DataPlane final {
   void SetMembers(size_t members, uint32_t voters) { replication_.SetMembers(members, voters); }
   void ReleaseOutput(View view, OutputRule rule);
   void AdmitInput(bool admit) { port_.AdmitInput(admit); }
+  void RequireLoggedInput(bool required) { port_.RequireLoggedInput(required); }
   bool SendMail(PeerId peer, std::span<const std::byte> message) {
     return replication_.SendMail(peer, message);
   }
@@ -144,6 +145,7 @@ class DataPlane final {
   void PollGate(Nanoseconds now);
   [[nodiscard]] Nanoseconds IdleEndsAt() const;
   int PollOutput(Nanoseconds now);
+  void LogProgress(Nanoseconds now);
 
   // Destroyed from the last to the first: sessions hold memory of the fabric.
   Clock* clock_;
@@ -160,6 +162,8 @@ class DataPlane final {
   Nanoseconds decider_at_ = 0;
   Nanoseconds next_release_ = 0;
   Op kept_op_ = UINT64_MAX;
+  Nanoseconds progress_at_ = 0;   // of the last entry of LogProgress
+  uint64_t progress_traffic_ = 0;  // GuestPort::unlogged_traffic then
   bool caught_up_told_ = false;
   uint32_t looks_ = kLooksPerRound;  // since the last round
   uint64_t polls_ = 0, busy_polls_ = 0;

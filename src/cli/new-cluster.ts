@@ -29,7 +29,7 @@ export const clusterOptions = {
     type: 'string',
     multiple: true,
     value: 'HOST[=ADDRESS]',
-    help: 'with --host: a further host that votes and stores the log, but runs no guest',
+    help: 'with --host: a further host that votes, but runs no guest',
   },
   bridge: {
     type: 'string',
@@ -75,7 +75,7 @@ export const machineOptions = {
     type: 'string',
     choices: backupSettings,
     fallback: 'auto',
-    help: 'whether backups execute the input or receive checkpoints; auto: whichever costs less',
+    help: 'whether backups execute the input or receive checkpoints; auto: whichever costs less. With --witness the default is passive',
   },
   qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
@@ -106,8 +106,14 @@ export function describeMachine(options: Options): {
     cpuModel,
     panicDevice: true,
     offloads: true,
-    backups: options.value('backups'),
+    backups: backupsOf(options),
   };
+}
+
+/** Beside a witness `auto` could never try active backups, and passive ones keep clients' input from the witness. */
+function backupsOf(options: Options): string | null {
+  const suitsPassive = options.all('witness').length > 0 && options.value('release') !== 'immediate';
+  return suitsPassive && !options.isTyped('backups') ? 'passive' : options.value('backups');
 }
 
 /** Of the VM. On a network that others use only its owner knows one that is free. Errors: USAGE. */

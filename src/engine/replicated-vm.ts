@@ -269,7 +269,7 @@ export class ReplicatedVm {
       return this.ports.pace.wake(this.ports.now());
     }
     if (event.type !== 'epoch-continued') return stream.onEvent(event);
-    roster.unlogged.loads(event.view, roster.inSync.current?.view ?? null);
+    roster.loads(event.view, this.ports.consensus().primary);
     readiness.onContinued(event.op);
     keeper.send({ type: 'continued', op: event.op });
     this.ports.log('info', 'the checkpoint stream continues', { view: event.view });

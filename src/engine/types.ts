@@ -62,6 +62,8 @@ export interface EngineOptions {
   readonly release: ReleaseMode;
   /** Absent: `active`. The others need output that waits. */
   readonly backups?: BackupSetting | undefined;
+  /** Input may bypass the log: `vm.backups` is `passive`. */
+  readonly bypassesLog?: boolean;
   readonly backupPolicy?: BackupPolicyOptions | undefined;
   readonly lan: LanWatchOptions;
   readonly guard: EngineGuardOptions;

@@ -127,6 +127,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     ...readiness.report,
     ...ports.detection.report,
     fsyncMs: ports.latency.ownMs,
+    bypassesLog: options.bypassesLog ?? false,
     choseActive: parts().backups.kinds.choseActive,
     resyncTurn: parts().backups.turns.report(keeper.state.phase),
     faultAt: parts().guard.faultAt,
@@ -217,7 +218,7 @@ function replicationParts(
     wantsPassive: (peer) => backups.kinds.wantsPassive(peer),
     imagesHaveRoom: (peer) => [readiness.report, peers.report(peer)].every(hasImageRoom),
     captures: (capture) => backups.step({ type: 'captured', ...capture }),
-    loads: (view) => roster.unlogged.loads(view, roster.inSync.current?.view ?? null),
+    loads: (view, source) => roster.loads(view, source),
     resynced: owner.resynced,
     disksSynced: (peer) => lastSync?.synced(peer),
   });

@@ -74,6 +74,8 @@ export interface DataPlane extends StreamCommands {
   releaseOutput(view: View, rule: number, alone: boolean, relied: readonly Relied[]): void;
   /** Whether frames from the network are proposed when this replica leads. */
   admitInput(admit: boolean): void;
+  /** With `vm.backups: passive`, frames bypass the log unless this is required. */
+  requireLoggedInput(required: boolean): void;
   /** `bootOp`: the newest vm-boot entry that this is said with knowledge of; an older one changes nothing while a guest boots. */
   setGuest(mode: GuestMode, bootOp: Op): void;
   /** The adopted guest takes the log from here on. `op`: the entry that allows it. */

@@ -43,6 +43,9 @@ export const largeGuestProtocol = 12;
 /** The protocol that added adopted guests, departures and the side channel. */
 export const adoptionProtocol = 13;
 
+/** From this protocol on, members have several paths, and input may bypass the log. */
+export const pathsProtocol = 13;
+
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',
@@ -128,6 +131,8 @@ export interface HostReport {
   readonly recheckedFor: number | null;
   /** It is about to stop (src/guest/departure.ts). */
   readonly departing: boolean;
+  /** As a primary it keeps input out of the log. */
+  readonly bypassesLog: boolean;
 }
 
 export const noHostReport: HostReport = {
@@ -143,6 +148,7 @@ export const noHostReport: HostReport = {
   faultAt: 0,
   recheckedFor: null,
   departing: false,
+  bypassesLog: false,
 };
 
 export interface GuestReport extends HostReport {
@@ -236,7 +242,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = adopti
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
     fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
     fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
-    fields.push(report.faultAt, report.recheckedFor ?? -1, report.departing);
+    fields.push(report.faultAt, report.recheckedFor ?? -1, report.departing, report.bypassesLog);
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -260,7 +266,7 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   // Earlier releases of the protocol end before these.
-  const [turn, fsyncMs, faultAt, recheckedFor, departing] = fields.slice(8);
+  const [turn, fsyncMs, faultAt, recheckedFor, departing, bypassesLog] = fields.slice(8);
   if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -280,6 +286,7 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     faultAt: isCount(faultAt) ? faultAt : 0,
     recheckedFor: isCount(recheckedFor) ? recheckedFor : null,
     departing: departing === true,
+    bypassesLog: bypassesLog === true,
   };
 }
 

@@ -1,11 +1,12 @@
 /*
  * The rules of Falcon's protocol on top of consensus. docs/internals/model.md says what they leave out.
  * search.pml explores them, and trace.pml checks the simulator's traces against them. Each defines MEMBERS, `each`, `act`,
- * `require`, `planted`, and the parameters WRITES, LEASES and INPUT.
+ * `require`, `planted`, and the parameters WRITES, LEASES, INPUT and BYPASS.
  *
  * The guest makes writes. Each is flushed to a disk extent of its own, starts a disk generation, and produces output.
  * No two guests would make the same write, so a state is a set of writes, and so is a disk. Sets are bit masks.
  * With INPUT the write stands for a client's frame, which the guest takes before its commit, and its output for the acknowledgement.
+ * With BYPASS too, that frame enters no log. Its primary may log input again afterwards, and so may the next.
  */
 #define NONE MEMBERS
 #define ALL ((1 << MEMBERS) - 1)
@@ -38,6 +39,8 @@ byte released, writes;
 byte pending, logged, cut;
 /* The passive backups that keep it for their replay, while it is neither in their epoch nor committed. */
 byte keepers;
+/* With BYPASS: the primary keeps input out of the log now, and has ever done so. */
+bool bypasses, checkpoints_only;
 
 #define majority(set) (2 * count((set) & voters & members) > count(members))
 #define leads (primary != NONE && majority(up))
@@ -54,14 +57,20 @@ inline forget(b) { state[b] = out; clear(awaited, b); clear(streamed, b); clear(
 /* A loop index. It starts where each loop leaves it, so it adds no states. */
 byte host = MEMBERS;
 inline reset() { d_step { for (host : 0 .. MEMBERS - 1) { forget(host) }; open = false } }
-inline step_down() { reset(); serving = false; confirmed = false }
+inline step_down() { reset(); serving = false; confirmed = false; bypasses = false; checkpoints_only = false }
 
 /* ---- Output */
 
-inline write(p) { set(history[p], writes); set(disk[p], writes); pending = INPUT << writes; writes++ }
+inline write(p) {
+  set(history[p], writes); set(disk[p], writes);
+  if :: bypasses -> set(cut, writes); checkpoints_only = true :: else -> pending = INPUT << writes fi;
+  writes++
+}
+
+inline log_again() { bypasses = false; checkpoints_only = checkpoints_only && !planted(FORGETS_BYPASS) }
 
 /* A primary sees only that none of its log waits for a commit. */
-#define is_safe(w) (INPUT && (!has(pending, w) || planted(TRUSTS_INPUT)))
+#define is_safe(w) (INPUT && !checkpoints_only && (!has(pending, w) || planted(TRUSTS_INPUT)))
 #define covered_if_in(set, b) (has(set, b) -> covered[b] : ALL_WRITES)
 #define covered_by_all each(&, covered_if_in, awaited)
 #define may_transmit(p) (!LEASES || has(leased, p) || planted(IGNORES_LEASE))
@@ -80,14 +89,16 @@ inline keep(b) { set(keepers, b); covered[b] = covered[b] | pending }
   act(is_backup(i) && has(streamed, i) && !within(pending, covered[i]), "keep", i, keep(i))
 
 #define output_actions \
-  act(serving && writes < WRITES, "write", writes, write(primary)) \
+  act(serving && writes < WRITES && bypasses == BYPASS, "write", writes, write(primary)) \
+  act(BYPASS && writes < WRITES && !bypasses, "bypass", primary, bypasses = true) \
+  act(bypasses, "log again", primary, log_again()) \
   act(serving && pending != 0 && leads, "log", pending, logged = logged | pending; pending = 0; keepers = 0) \
   act(may_release(0), "release", 0, set(released, 0)) \
   act(may_release(1), "release", 1, set(released, 1))
 
 /* ---- Backups: the transitions of src/backups/backup.ts */
 
-#define may_inherit ((history[primary] & cut) == 0 || planted(INHERITS_AFTER_CUT))
+#define may_inherit ((history[primary] & cut) == 0 || planted(INHERITS_AFTER_CUT) || planted(INHERITS_UNLOGGED))
 #define can_follow(b) within(history[b], history[primary])
 
 inline inherit(b) {

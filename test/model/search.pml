@@ -10,7 +10,7 @@
 #define require(property, condition) \
   if :: !(condition) && is_checked(property) -> printf("violates: "); printf(property); printf("\n"); assert(false) :: else fi
 
-byte WRITES, LEASES, INPUT, OVERLAP, RECORDS, ADOPTION, SYMMETRY, PLANTED;
+byte WRITES, LEASES, INPUT, BYPASS, OVERLAP, RECORDS, ADOPTION, SYMMETRY, PLANTED;
 
 #include "falcon.pml"
 #include "records.pml"
@@ -27,7 +27,7 @@ byte WRITES, LEASES, INPUT, OVERLAP, RECORDS, ADOPTION, SYMMETRY, PLANTED;
 /* In each group of actions, `else` keeps the atomic sequence from blocking. */
 active proctype cluster() {
   bool power_cut;
-  read_parameter(WRITES); read_parameter(LEASES); read_parameter(INPUT); read_parameter(OVERLAP);
+  read_parameter(WRITES); read_parameter(LEASES); read_parameter(INPUT); read_parameter(BYPASS); read_parameter(OVERLAP);
   read_parameter(RECORDS); read_parameter(ADOPTION); read_parameter(SYMMETRY); read_parameter(PLANTED);
   do
   :: atomic {

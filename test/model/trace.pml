@@ -8,6 +8,7 @@
 #define WRITES 2
 #define LEASES false
 #define INPUT false
+#define BYPASS false
 #define each(op, f, x) (f(x, 0) op f(x, 1) op f(x, 2) op f(x, 3) op f(x, 4) op f(x, 5) op f(x, 6))
 /* Without the parentheses around its name, spin takes a call for a side effect. */
 #define act(guard, name, i, effect) :: c_expr { !(strcmp)(lines[now.position].word, name) } && (guard) && number == (i) -> effect

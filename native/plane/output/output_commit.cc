@@ -270,6 +270,7 @@ bool OutputCommit::Take(Frame frame, Op input) {
 }
 
 bool OutputCommit::TakeAck(Frame frame, Op input) {
+  if (checkpoints_only_) return Take(frame, input);
   if (!MayTransmit()) return false;
   // Nobody releases these by number, so each is kept.
   if (input > SafeInput() || acks_.bytes() > 0)
@@ -284,7 +285,7 @@ OutputPlace OutputCommit::PlaceOf(Frame frame) {
   const PlaneOptions& options = *parts_.options;
   const ReleaseMode mode =
       options.release_of_ports.empty() ? options.release : ModeOf(PortOf(frame));
-  if (mode == ReleaseMode::kSynchronised) {
+  if (mode == ReleaseMode::kSynchronised || checkpoints_only_) {
     ExpectDifference();
     return comparison_.OwnFrame(0);
   }

@@ -76,6 +76,9 @@ class OutputCommit {
   void TellInput(Op delivered) { SendInputMark(kInputMark, {since_, delivered}); }
   // A passive guest that joined the stream at `since` will replay the log up to here.
   void TellKeptInput(Op since, Op kept) { SendInputMark(kKeptInputMark, {since, kept}); }
+  // The guest gets input that no log has. What it acknowledges is then safe only in a checkpoint,
+  // even if later input is logged again: a backup may still lack the earlier.
+  void RequireCheckpoints() { checkpoints_only_ = !parts_.options->trusts_input; }
   // A client may have reset a connection, whose output then need not wait.
   void InputDelivered() { may_release_ = true; }
   // The number of the last frame that was taken.
@@ -150,6 +153,7 @@ class OutputCommit {
   Op captured_op_ = 0;
   uint64_t newest_released_ = 0;
   uint64_t last_unmatchable_ = 0;
+  bool checkpoints_only_ = false;
   bool may_release_ = false;  // a frame may have become covered
   // So that each is reported once.
   uint64_t reported_rule_ = UINT64_MAX;

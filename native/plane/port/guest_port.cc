@@ -111,6 +111,7 @@ void GuestPort::Lead(Nanoseconds now) {
   flows_->SetRole(FlowRole::kPrimary);
   if (commit_ != nullptr) commit_->Lead();
   pace_.Begin(replication_->last_op(), now);
+  queue_.Clear(now);
   hears_predecessor_ = true;
   ProposeUnproposed(now);
 }
@@ -134,11 +135,9 @@ int GuestPort::PollIngress(Nanoseconds now) {
     NoteLogged(now);
     if (passive()) frames += PollTaps(now);
   }
-  if (leading && admit_input_ && running() && !input_held_) ProposeOwn();
+  if (leading && admit_input_ && running() && !input_held_) ProposeOwn(now);
   for (; frames < kFramesPerRound; ++frames) {
-    if (leading && guest_ != GuestMode::kNone &&
-        (input_held_ || replays() || backup_full_ || pace_.InputWaits() ||
-         !replication_->CanPropose())) {
+    if (leading && guest_ != GuestMode::kNone && (input_held_ || replays() || !HasRoomForInput())) {
       ingress_blocked_ = true;
       break;
     }
@@ -164,17 +163,25 @@ int GuestPort::PollIngress(Nanoseconds now) {
   return frames;
 }
 
-void GuestPort::ProposeOwn() {
+bool GuestPort::HasRoomForInput() const {
+  if (BypassesLog()) return !queue_.full();
+  return !backup_full_ && !pace_.InputWaits() && replication_->CanPropose();
+}
+
+bool GuestPort::Submit(Frame frame, Nanoseconds now) {
+  if (!BypassesLog()) return replication_->AppendOwn(EntryKind::kFrame, frame);
+  queue_.Push(frame, now);
+  return true;
+}
+
+void GuestPort::ProposeOwn(Nanoseconds now) {
   // Ends of connections that only the flow table here knows to be over.
   while (replication_->CanPropose()) {
     const size_t length = flows_->TakeProposal(normalised_);
-    if (length == 0 ||
-        !replication_->AppendOwn(EntryKind::kFrame, Frame(normalised_.data(), length)))
-      break;
+    if (length == 0 || !Submit(Frame(normalised_.data(), length), now)) break;
   }
   auto& queries = announcer_.queries();
-  while (!queries.empty() && replication_->CanPropose() &&
-         replication_->AppendOwn(EntryKind::kFrame, queries.front()))
+  while (!queries.empty() && replication_->CanPropose() && Submit(queries.front(), now))
     queries.pop_front();
 }
 
@@ -187,12 +194,17 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
   size_t length = 0;
   const bool wanted =
       guest_ != GuestMode::kNone && !(hears_predecessor_ && IsOfGuest(frame)) &&
-      (leading ? admit_input_ && guest_ == GuestMode::kRunning : options_.keep_unproposed);
+      (leading ? admit_input_ && guest_ == GuestMode::kRunning : Pools());
   if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
     const Frame normalised(normalised_.data(), length);
     const bool datagram = leading && IsDatagram(normalised);
     if (!leading) {
       pool_->Saw(normalised, now);
+    } else if (BypassesLog() && datagram) {
+      if (!queue_.PushDatagram(normalised, deliver_.Waiting(CardOf(frame)), now))
+        ++datagrams_dropped_;
+    } else if (BypassesLog()) {
+      queue_.Push(normalised, now);
     } else if (datagram && pace_.DropsDatagram(delivered_op_, deliver_.Waiting(CardOf(frame)))) {
       pace_.DroppedDatagram(delivered_op_, now);
       ++datagrams_dropped_;
@@ -221,6 +233,7 @@ void GuestPort::LookAtPace(Nanoseconds now) {
                spare);
   }
   pace_.Judge();
+  queue_.Look(now);
   // A paused backup loses its guest when half of its log waits for it. Load must not cost that.
   backup_full_ = false;
   for (PeerId member = 0; member < replication_->members(); ++member) {
@@ -292,7 +305,7 @@ void GuestPort::ProposeUnproposed(Nanoseconds now) {
   NoteLogged(now);
   pool_waits_ = replays();
   if (!options_.keep_unproposed || pool_waits_) return;
-  if (guest_ != GuestMode::kRunning || !admit_input_) {
+  if (guest_ != GuestMode::kRunning || !admit_input_ || !Pools()) {
     pool_->Clear();
     return;
   }
@@ -362,12 +375,27 @@ int GuestPort::PollDelivery(Nanoseconds now) {
       break;
     }
   }
+  if (!queue_.empty()) taken += DeliverQueued(now);
   if (commit_ != nullptr && taken > 0) commit_->InputDelivered();
   catches_up_ = catches_up_ && delivered_op_ < replication_->commit_op();
   if (guest_ == GuestMode::kRunning && held_op_ == 0 && now >= next_flow_tick_)
     next_flow_tick_ = flows_->Tick(now);
   if (rings_ != nullptr) deliver_.Ring();
   return taken;
+}
+
+// They do not wait for control entries, whose commit may need a distant witness.
+int GuestPort::DeliverQueued(Nanoseconds now) {
+  if (!replication_->leading() || !running()) queue_.Clear(now);
+  if (held_op_ != 0 || view_start() == 0) return 0;
+  int frames = 0;
+  for (; frames < kFramesPerRound && !queue_.empty() && !checkpoints_.Answered(); ++frames) {
+    commit_->RequireCheckpoints();
+    if (!DeliverFrame(queue_.Front(), now)) break;
+    queue_.Pop();
+    ++unlogged_frames_;
+  }
+  return frames;
 }
 
 bool GuestPort::DeliverCutInput(int* taken, Nanoseconds now) {

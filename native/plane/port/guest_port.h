@@ -4,6 +4,9 @@
 // Where all output waits for the backups, a frame is delivered as soon as it is in this replica's
 // log. Every other entry waits for its commit. So a guest may have had frames that a later primary
 // cuts from the log. It is a state of the VM all the same, since a client did send them.
+//
+// With `vm.backups: passive` no other guest executes the input, so a primary's frames bypass the
+// log (input_queue.h). Only checkpoints cover its output then, and a lost frame is packet loss.
 #pragma once
 
 #include <array>
@@ -21,6 +24,7 @@
 #include "plane/port/announcer.h"
 #include "plane/port/cut_input.h"
 #include "plane/port/input_batch.h"
+#include "plane/port/input_queue.h"
 #include "plane/port/lan_probe.h"
 #include "plane/port/pace.h"
 #include "plane/port/port_state.h"
@@ -81,6 +85,8 @@ class GuestPort final : private FlowSink {
   // Its gate has just opened: the network hears of it, and clients get what they may lack.
   void TakeOver(Nanoseconds now);
   void AdmitInput(bool admit) { admit_input_ = admit; }
+  // A member of an older release expects every frame in the log.
+  void RequireLoggedInput(bool required) { log_required_ = required; }
   void HoldInput(bool hold) { input_held_ = hold; }
   // The guest has taken all input up to the start of this view.
   [[nodiscard]] bool CaughtUp() const;
@@ -107,6 +113,12 @@ class GuestPort final : private FlowSink {
   void DisarmWake();
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   [[nodiscard]] Op delivered_op() const { return delivered_op_; }
+  // How many frames the guest has been given that are in no log.
+  [[nodiscard]] uint64_t unlogged_frames() const { return unlogged_frames_; }
+  // Grows with the traffic that the log does not show.
+  [[nodiscard]] uint64_t unlogged_traffic() const {
+    return BypassesLog() && !input_held_ ? unlogged_frames_ + frames_out_ : 0;
+  }
   // The op of this view's view-start; 0: it has not been delivered.
   [[nodiscard]] Op view_start() const {
     return started_view_ == replication_->view() ? view_start_ : 0;
@@ -171,6 +183,16 @@ class GuestPort final : private FlowSink {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }
 
+  [[nodiscard]] bool BypassesLog() const {
+    return options_.flows.passes_all && delivers_early_ && !log_required_ &&
+           checkpoints_.supported();
+  }
+  // A backup's pool relies on the log to tell which frames the primary has had.
+  [[nodiscard]] bool Pools() const { return options_.keep_unproposed && !BypassesLog(); }
+  [[nodiscard]] bool HasRoomForInput() const;
+  // Into the queue or the log. False: no room.
+  bool Submit(Frame frame, Nanoseconds now);
+  int DeliverQueued(Nanoseconds now);
   // False: the log has no room for it.
   bool TakeIngress(Frame frame, Nanoseconds now);
   int PollTaps(Nanoseconds now);
@@ -184,7 +206,7 @@ class GuestPort final : private FlowSink {
     return passive() || delivered_op_ < replays_until_ || !cut_input_.empty();
   }
   // Frames that do not come from the network.
-  void ProposeOwn();
+  void ProposeOwn(Nanoseconds now);
   void NoteLogged(Nanoseconds now);
   void NoteLoggedFrame(Frame frame, Nanoseconds now);
   // A backup's tap also sees what the primary's guest sends.
@@ -284,6 +306,10 @@ class GuestPort final : private FlowSink {
   Op replays_until_ = 0;     // up to here, entries other than frames have had their effect
   bool pool_waits_ = false;  // for the end of the replay, to be proposed
   Nanoseconds next_tap_look_ = 0;
+
+  InputQueue queue_;
+  bool log_required_ = false;
+  uint64_t unlogged_frames_ = 0;
 
   InputBatch batch_;
   bool batch_waited_ = false;  // at ArmWake, so the ingress doorbell is off

@@ -7,7 +7,8 @@
 namespace falcon {
 namespace {
 
-// Without output an epoch ends after these times, which bound the replay after a failover.
+// Without output an epoch ends after these times. They bound the input that a failover replays, or
+// loses if it is not logged.
 constexpr Nanoseconds kEpochWithInput = 100 * kMillisecond;
 constexpr Nanoseconds kEpochIdle = kSecond;
 // A backup keeps the log since its checkpoint in memory: an epoch takes one part in so many.
@@ -165,6 +166,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   const bool unflushed =
       (taken_.unflushed || parts_.options->ignores_flushes) && AllFeeds(&StreamFeed::paces);
   op_ = port.delivered_op();
+  unlogged_frames_ = port.unlogged_frames();
   header_ = {.bytes = 0,
              .branch = branch_,
              .number = history.last() + 1,
@@ -287,7 +289,9 @@ bool StreamSender::ClientsWait(Nanoseconds now) const {
 
 bool StreamSender::BoundReached(Nanoseconds now) const {
   if (channel().under_pressure()) return true;
-  if (parts_.port->delivered_op() == op_) return now - taken_at_ >= kEpochIdle;
+  const GuestPort& port = *parts_.port;
+  if (port.delivered_op() == op_ && port.unlogged_frames() == unlogged_frames_)
+    return now - taken_at_ >= kEpochIdle;
   return now - taken_at_ >= kEpochWithInput || parts_.replication->log().Fills(op_ + 1, kLogParts);
 }
 

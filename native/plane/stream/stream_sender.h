@@ -72,6 +72,7 @@ class StreamSender {
   // Of the last epoch.
   uint64_t covered_ = 0;
   Op op_ = 0;
+  uint64_t unlogged_frames_ = 0;
   Nanoseconds taken_at_ = 0;
 
   Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none

@@ -49,6 +49,7 @@ export interface PlaneCommands extends OfView, OfSession {
   /** `covered` is -1 for null. */
   releaseOutput: { view: number; rule: number; alone: boolean; relied: Numbers<keyof Relied>[] };
   admitInput: { admit: boolean };
+  requireLoggedInput: { required: boolean };
   setGuest: Numbers<'mode' | 'bootOp'>;
   adoptGuest: Numbers<'bootOp' | 'op'>;
   disconnect: Numbers<'peer'>;
@@ -161,6 +162,9 @@ export class NativePlane implements DataPlane {
   }
   admitInput(admit: boolean): void {
     this.command('admitInput', { admit });
+  }
+  requireLoggedInput(required: boolean): void {
+    this.command('requireLoggedInput', { required });
   }
   setGuest(mode: GuestMode, bootOp: number): void {
     this.command('setGuest', { mode: guestModes[mode], bootOp });

@@ -59,6 +59,7 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
     outputs: { waitMs: output.waitMs, primaryDiverged: output.primaryDiverged },
     release: output.release,
     backups: backupsOf(config),
+    bypassesLog: vm.kind === 'qemu' && vm.backups === 'passive',
     lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
     guard: guardOptions(config),
     whenUnprotected: output.whenUnprotected,

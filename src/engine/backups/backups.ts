@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
-import { noGuest, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { noGuest, pathsProtocol, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -33,7 +33,7 @@ import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'> {
-  readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'streamDrop'>;
+  readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'>;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'lively'>;
   readonly transfer: Pick<
@@ -69,6 +69,7 @@ export class Backups {
   private readonly core: BackupsCore | null;
   /** As bits: the members that followed this primary at the last tick. */
   private following = 0;
+  private logRequired = false;
   /** The in-sync entry that retains the log, and how much of the log had been written when it came. */
   private retained = { op: 0, writtenSegments: 0 };
   private readonly options: EngineOptions;
@@ -99,6 +100,7 @@ export class Backups {
     const hosts = survey.others.filter(({ witness }) => !witness);
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     const wanted = backupsWanted(core.members.length);
+    this.logInputFor(hosts);
     if (leads) this.kinds.measure(now, progress, peers, wanted);
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const hasSuccessor = survey.members.some(isInSync);
@@ -121,7 +123,7 @@ export class Backups {
     });
     if (leads) this.renewBootableEntry(progress);
     const recentlySeen = this.ports.peers.lively(now, core.electionTimeoutMinMs);
-    const unlogged = roster.unlogged.isPossible;
+    const unlogged = roster.unlogged.isPossible || this.options.bypassesLog === true;
     const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, recentlySeen, plan };
     const lackInput = this.ports.lackInput();
     this.step({
@@ -167,6 +169,13 @@ export class Backups {
 
   get proposed(): readonly NodeId[] | null {
     return this.core?.pending(this.ports.roster.inSync.current) ?? null;
+  }
+
+  /** After a failover, a backup of an older release would repeat the datagrams that it has not found in the log. */
+  private logInputFor(hosts: readonly RankedMember[]): void {
+    const required = hosts.some(({ node, report }) => report !== null && this.ports.speaks(node) < pathsProtocol);
+    if (required !== this.logRequired) this.ports.plane.requireLoggedInput(required);
+    this.logRequired = required;
   }
 
   private carryOut(effect: BackupsEffect): void {

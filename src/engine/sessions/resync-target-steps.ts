@@ -129,7 +129,7 @@ export class ResyncTargetSteps {
         return keeper.send({ type: 'overwritten' });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
-        this.ports.loads(viewOfSession(session));
+        this.ports.loads(viewOfSession(session), this.driver.receiving?.peer ?? null);
         return void this.apply(session);
       case 'load':
         return this.guestDo(session, (guest, status) => this.load(guest, status));

@@ -49,8 +49,8 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
   /** The image volumes of this member and of the peer take writes, and have room. */
   imagesHaveRoom(peer: NodeId): boolean;
   captures(capture: Capture): void;
-  /** The guest here is about to become a checkpoint of the primary of `view`. */
-  loads(view: View): void;
+  /** The guest here is about to become a checkpoint of `source`, the primary of `view`. */
+  loads(view: View, source: NodeId | null): void;
   /** A member has become a copy of this replica's guest. */
   resynced(record: TransferRecord): void;
   now(): Milliseconds;

@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport } from '../../wire/engine-mail.js';
-import type { Op } from '../../wire/viewstamp.js';
+import type { Op, View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from '../members/peers.js';
@@ -179,6 +179,13 @@ export class Roster {
       origin,
       succession: decideSuccession({ self, own: keeper.state, members, origin, expendable }),
     };
+  }
+
+  /** The guest here becomes a checkpoint of `source`, the primary of `view`. */
+  loads(view: View, source: NodeId | null): void {
+    const report = source === null ? undefined : this.ports.peers.reports.get(source);
+    if (report?.bypassesLog === false) this.unlogged.loads(view, this.inSync.current?.view ?? null);
+    else this.unlogged.loadsUnlogged();
   }
 
   private isMajority(counts: (peer: NodeId) => boolean): boolean {

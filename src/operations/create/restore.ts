@@ -127,6 +127,11 @@ function firstImage(file: string): string {
   return resolve(file.endsWith(manifestSuffix) ? file.slice(0, -manifestSuffix.length) : file);
 }
 
+function restoredBackups(saved: string | undefined, spec: ClusterSpec, holdsOutput: boolean): string | undefined {
+  if (!holdsOutput) return saved === 'passive' ? 'auto' : saved;
+  return saved === 'auto' && (spec.witnesses ?? []).length > 0 ? 'passive' : saved;
+}
+
 async function describeRestored(
   directory: string,
   manifest: BackupManifest,
@@ -142,7 +147,7 @@ async function describeRestored(
   const guest = {
     ...vm,
     ...machine,
-    backups: machine.backups ?? (vm.backups === 'passive' && !holdsOutput ? 'auto' : vm.backups),
+    backups: machine.backups ?? restoredBackups(vm.backups, spec, holdsOutput),
     tap: 'vm0',
     moreCards: vm.moreCards.map((card, index) => ({ ...card, tap: `vm${index + 1}` })),
     ...(variables && { hardware: { ...pinnedHardware(vm), uefiVariables: variables.sha256 } }),
