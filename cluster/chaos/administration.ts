@@ -1,7 +1,7 @@
 /** Daemons crash and networks restart, on one host or on all. The same boot of the guest must continue. */
 import { join } from 'node:path';
 
-import { findDaemon, tapWatchArguments } from '../../src/api/host/lifecycle.js';
+import { findDaemon, runHostScript, tapWatchArguments } from '../../src/api/host/lifecycle.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import type { Action } from './actions.js';
@@ -62,6 +62,7 @@ async function restartNetworks(
       `set up0 type bridge_slave learning ${learning} flood on`,
       ...['up0', 'br0', 'st0'].map((link) => `set ${link} up`),
     );
+    await runHostScript(repositoryRoot, 'addresses', directory);
     await clients.progress();
     for (const node of nodes.filter((one) => one !== cluster.witness)) {
       const taps = [

@@ -1,6 +1,7 @@
 /** Faults that leave a host of a cluster on this machine alive. Each function injects one, and returns its repair. */
 import { execFileSync, spawnSync } from 'node:child_process';
 
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import { signal } from '../../src/lib/processes.js';
 
 export type Repair = () => void;
@@ -23,6 +24,36 @@ export interface Cable {
 /** Drops all frames of one direction, as the host sees it. The carrier stays. */
 export function cutOneWay(cable: Cable, direction: 'out' | 'in'): Repair {
   return addQdisc(cable, direction, ['pfifo', 'limit', '0']);
+}
+
+/** Cuts one direction of all replication, and leaves the VM's LAN alone. The fallbacks there lose their routes. */
+export function cutReplication(
+  { cluster, nodes }: ClusterConfig,
+  node: string,
+  direction: 'out' | 'in',
+): Repair {
+  const own = nodes.filter(({ name }) => name === node);
+  const others = nodes.filter(({ name }) => name !== node);
+  const [senders, receivers] = direction === 'out' ? [own, others] : [others, own];
+  const route = (verb: string): void => {
+    for (const { netns } of senders)
+      for (const address of receivers.flatMap(({ fallbacks = [] }) => fallbacks))
+        execFileSync('ip', ['-n', netns ?? '', 'route', verb, 'blackhole', address]);
+  };
+  route('add');
+  const repair = cutOneWay({ clusterId: cluster.slice(-8), node, network: 'rep0' }, direction);
+  return () => {
+    route('delete');
+    repair();
+  };
+}
+
+/** The switch of the replication network forwards nothing. */
+export function failSwitch(clusterId: string): Repair {
+  const set = (state: string): void =>
+    void execFileSync('ip', ['-n', `falcon-${clusterId}-lan`, 'link', 'set', 'rep0', state]);
+  set('down');
+  return () => set('up');
 }
 
 /** Limits what the host receives. `rate`: as tc takes it. */

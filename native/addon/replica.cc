@@ -44,22 +44,29 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
 }  // namespace
 
 Napi::Function Replica::Define(Napi::Env env, ReadMore read_more) {
-  return DefineClass(
-      env, "Replica",
-      {InstanceMethod("start", &Replica::Start), InstanceMethod("command", &Replica::Command),
-       InstanceMethod("connect", &Replica::Connect), InstanceMethod("tick", &Replica::Tick),
-       InstanceMethod("progress", &Replica::Progress),
-       InstanceMethod("counters", &Replica::Counters), InstanceMethod("outputs", &Replica::Outputs),
-       InstanceMethod("latencies", &Replica::Latencies),
-       InstanceMethod("load", &Replica::LoadResults),
-       InstanceMethod("recovered", &Replica::Recovered),
-       InstanceMethod("readLog", &Replica::ReadLog),
-       InstanceMethod("descriptor", &Replica::Descriptor), InstanceMethod("link", &Replica::Link),
-       InstanceMethod("tapFds", &Replica::TapFds), InstanceMethod("expectVm", &Replica::ExpectVm),
-       InstanceMethod("takeStream", &Replica::TakeStream),
-       InstanceMethod("restoreTaps", &Replica::RestoreTaps),
-       InstanceMethod("startLoad", &Replica::StartLoad), InstanceMethod("close", &Replica::Close)},
-      reinterpret_cast<void*>(read_more));
+  return DefineClass(env, "Replica",
+                     {InstanceMethod("start", &Replica::Start),
+                      InstanceMethod("command", &Replica::Command),
+                      InstanceMethod("connect", &Replica::Connect),
+                      InstanceMethod("tick", &Replica::Tick),
+                      InstanceMethod("progress", &Replica::Progress),
+                      InstanceMethod("counters", &Replica::Counters),
+                      InstanceMethod("outputs", &Replica::Outputs),
+                      InstanceMethod("latencies", &Replica::Latencies),
+                      InstanceMethod("load", &Replica::LoadResults),
+                      InstanceMethod("recovered", &Replica::Recovered),
+                      InstanceMethod("readLog", &Replica::ReadLog),
+                      InstanceMethod("descriptor", &Replica::Descriptor),
+                      InstanceMethod("link", &Replica::Link),
+                      InstanceMethod("tapFds", &Replica::TapFds),
+                      InstanceMethod("expectVm", &Replica::ExpectVm),
+                      InstanceMethod("tcpDescriptor", &Replica::TcpDescriptor),
+                      InstanceMethod("setRoute", &Replica::SetRoute),
+                      InstanceMethod("takeStream", &Replica::TakeStream),
+                      InstanceMethod("restoreTaps", &Replica::RestoreTaps),
+                      InstanceMethod("startLoad", &Replica::StartLoad),
+                      InstanceMethod("close", &Replica::Close)},
+                     reinterpret_cast<void*>(read_more));
 }
 
 Replica::Replica(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Replica>(info) {
@@ -194,6 +201,22 @@ Napi::Value Replica::Descriptor(const Napi::CallbackInfo& info) {
   if (reactor_ == nullptr) return info.Env().Null();
   const std::string descriptor = reactor_->descriptor();
   return Napi::Buffer<char>::Copy(info.Env(), descriptor.data(), descriptor.size());
+}
+
+Napi::Value Replica::TcpDescriptor(const Napi::CallbackInfo& info) {
+  if (reactor_ == nullptr) return info.Env().Null();
+  const std::string descriptor = reactor_->tcp_descriptor();
+  return Napi::Buffer<char>::Copy(info.Env(), descriptor.data(), descriptor.size());
+}
+
+// setRoute(peer, route: NativeRoute)
+Napi::Value Replica::SetRoute(const Napi::CallbackInfo& info) {
+  if (reactor_ == nullptr) return info.Env().Undefined();
+  const auto route = info[1].As<Napi::Object>();
+  reactor_->SetRoute(static_cast<PeerId>(info[0].ToNumber().Uint32Value()),
+                     {Text(route, "from"), Text(route, "to"), Flag(route, "encrypts"),
+                      static_cast<uint64_t>(Number(route, "bytesPerSecond"))});
+  return info.Env().Undefined();
 }
 
 Napi::Value Replica::Link(const Napi::CallbackInfo& info) {

@@ -32,6 +32,8 @@ class Replica : public Napi::ObjectWrap<Replica> {
   Napi::Value Recovered(const Napi::CallbackInfo& info);
   Napi::Value ReadLog(const Napi::CallbackInfo& info);
   Napi::Value Descriptor(const Napi::CallbackInfo& info);
+  Napi::Value TcpDescriptor(const Napi::CallbackInfo& info);
+  Napi::Value SetRoute(const Napi::CallbackInfo& info);
   Napi::Value Link(const Napi::CallbackInfo& info);
   Napi::Value TapFds(const Napi::CallbackInfo& info);
   Napi::Value ExpectVm(const Napi::CallbackInfo& info);

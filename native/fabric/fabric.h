@@ -50,6 +50,14 @@ struct ExposedMemory {
   std::shared_ptr<void> locked{};
 };
 
+// The network path of a tcp connection, where a pair of members has several.
+struct Route {
+  std::string from;               // empty: routing chooses
+  std::string to;                 // empty: the descriptor's address
+  bool encrypts = false;          // also if the fabric's options do not ask for it
+  uint64_t bytes_per_second = 0;  // 0: unlimited
+};
+
 inline constexpr size_t kMaxGrantBytes = 512;
 
 // Totals since the fabric was made.
@@ -76,6 +84,9 @@ class Fabric {
   // What a peer needs to reach this replica's regions; opaque, at most 4 KiB, carried by the
   // bootstrap. It is good for the next Connect to each peer.
   [[nodiscard]] virtual std::string Descriptor() const = 0;
+
+  // For the connections to this peer that are made from now on.
+  virtual void SetRoute(PeerId /*peer*/, const Route& /*route*/) {}
 
   // What of Connect(peer, ..., descriptor) may take long: with verbs the kernel finds the peer's
   // Ethernet address (a second if nobody answers), with shm the peer's memory is mapped. May be

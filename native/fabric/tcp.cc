@@ -48,13 +48,17 @@ Status TcpFabric::AddRegion(RegionId region, size_t bytes) {
   const std::string number = "region " + std::to_string(region);
   if (region >= kMaxRegions || bytes == 0 || bytes > kMaxTcpRegionBytes)
     return {"FABRIC_REGION", number + " of " + std::to_string(bytes) + " bytes is out of range"};
-  if (!regions_[region].bytes().empty()) return {"FABRIC_REGION", number + " was made before"};
+  if (!own_.regions[region].empty()) return {"FABRIC_REGION", number + " was made before"};
   if (connected_once_) return {"FABRIC_REGION", number + " comes after the first connection"};
   if (!regions_[region].Map(bytes, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE))
     return {"FABRIC_REGION", ErrnoText("mmap", errno)};
-  own_.regions[region] = regions_[region].bytes();
-  member_.region_bytes[region] = bytes;
+  ShareRegion(region, regions_[region].bytes().first(bytes));
   return Ok();
+}
+
+void TcpFabric::ShareRegion(RegionId region, std::span<std::byte> memory) {
+  own_.regions[region] = memory;
+  member_.region_bytes[region] = memory.size();
 }
 
 // ---- connections
@@ -79,11 +83,20 @@ Status TcpFabric::Dial(PeerId id, uint64_t connection, std::string_view descript
   if (Status s = TcpMember::Parse(descriptor, &member); !s.ok()) return s;
   if (member.self != id || id == member_.self)
     return {"FABRIC_CONNECT", "the descriptor is of another member"};
-  TcpAddress address;
-  if (Status s = ParseTcpAddress(member.address, member.port, &address); !s.ok()) return s;
-  UniqueFd fd;
-  if (Status s = DialTcp(address, Tuning(), &fd); !s.ok()) return s;
   Peer& peer = At(id);
+  const Route& route = peer.route;
+  TcpAddress address;
+  const std::string& to = route.to.empty() ? member.address : route.to;
+  if (Status s = ParseTcpAddress(to, member.port, &address); !s.ok()) return s;
+  TcpTuning tuning = Tuning();
+  tuning.bytes_per_second = route.bytes_per_second;
+  if (!route.from.empty()) {
+    if (Status s = ParseTcpAddress(route.from, 0, &tuning.source); !s.ok()) return s;
+  }
+  UniqueFd fd;
+  if (Status s = DialTcp(address, tuning, &fd); !s.ok()) return s;
+  const bool encrypts = options_.encrypt || route.encrypts;
+  ++live_count_;
   connected_once_ = true;
   peer.link = Link::kLive;
   peer.connection = connection;
@@ -92,7 +105,7 @@ Status TcpFabric::Dial(PeerId id, uint64_t connection, std::string_view descript
   peer.reach = own_;
   peer.answer_by = MonotonicNow() + options_.greet_within;
   peer.sender.Start(std::move(fd),
-                    MakeTcpHello(member_.self, id, connection, options_.encrypt, member.token),
+                    MakeTcpHello(member_.self, id, connection, encrypts, member.token),
                     member.token, options_.queue_operations);
   peer.sender_serial = ++serials_;
   peer.sender_watch = EPOLLIN | EPOLLOUT;
@@ -110,6 +123,7 @@ void TcpFabric::Drop(PeerId id, Link after) {
   Peer& peer = At(id);
   if (peer.link == Link::kLive) {
     peer.retired[peer.retired_count++ % kRetiredTcpNumbers] = peer.connection;
+    --live_count_;
   }
   peer.link = after;
   peer.sender.Close();

@@ -46,7 +46,7 @@ struct TcpFabricOptions {
   uint16_t port = 0;      // 0: any
   bool listens = true;    // false: the owner listens on `port`, and calls TakeStream
   std::string advertise;  // what peers dial; empty: `address`, which must not be a wildcard then
-  bool encrypt = true;    // the same at both ends
+  bool encrypt = true;    // false: a Route may still ask for it
   size_t queue_operations = 1024;          // posted and not completed, per peer
   size_t socket_buffer_bytes = 0;          // of each stream and direction; 0: the kernel decides
   Nanoseconds greet_within = 3 * kSecond;  // dialled and answered; a stranger's hello

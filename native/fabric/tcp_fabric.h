@@ -40,8 +40,15 @@ class TcpFabric final : public Fabric {
   Status AddRegion(RegionId region, size_t bytes) override;
   [[nodiscard]] std::span<std::byte> region(RegionId region) override {
     FALCON_CHECK(region < kMaxRegions);
-    return regions_[region].bytes();
+    return own_.regions[region];
   }
+  // In place of AddRegion, for memory that outlives the fabric.
+  void ShareRegion(RegionId region, std::span<std::byte> memory);
+  // False: it has no socket that Poll would serve.
+  [[nodiscard]] bool InUse() const {
+    return guest_count_ > 0 || live_count_ > 0 || listener_.valid();
+  }
+  void SetRoute(PeerId peer, const Route& route) override { At(peer).route = route; }
   [[nodiscard]] std::string Descriptor() const override { return member_.Descriptor(); }
   Status Connect(PeerId peer, uint64_t connection, std::string_view descriptor) override;
   void Disconnect(PeerId peer) override;
@@ -70,6 +77,7 @@ class TcpFabric final : public Fabric {
   enum class Link : uint8_t { kNone, kLive, kBroken };
   struct Peer {
     Link link = Link::kNone;
+    Route route;
     uint64_t connection = 0;  // while kLive
     std::array<uint64_t, kRetiredTcpNumbers> retired{};
     size_t retired_count = 0;
@@ -147,6 +155,7 @@ class TcpFabric final : public Fabric {
   uint64_t serials_ = 0;
   uint16_t exposures_ = 0;
   size_t guest_count_ = 0;
+  size_t live_count_ = 0;         // of peers
   Nanoseconds listen_again_ = 0;  // 0: the listener is watched
   // What the next Poll follows: another Poll, a read of all sockets, or DisarmWake.
   enum class Sleep : uint8_t { kAwake, kJustRead, kWoken };

@@ -91,7 +91,9 @@ bool TcpFabric::HearHello(Guest* guest) {
   }
   if (guest->count < sizeof(TcpHello)) return true;
   const TcpHello hello = guest->hello();
-  if (!IsSound(hello, member_.self, options_.encrypt, member_.token) ||
+  // A route may ask for more than the options do.
+  const bool encrypts = options_.encrypt || hello.encrypts != 0;
+  if (!IsSound(hello, member_.self, encrypts, member_.token) ||
       WasRetired(At(hello.from), hello.connection))
     return false;
   const TcpChallenge challenge = MakeTcpChallenge(hello);
@@ -100,7 +102,7 @@ bool TcpFabric::HearHello(Guest* guest) {
           TcpMoved::kSome ||
       sent != sizeof challenge)
     return false;
-  guest->stream.Agree(Reversed(MakeTcpKeys(hello, challenge, member_.token)), options_.encrypt);
+  guest->stream.Agree(Reversed(MakeTcpKeys(hello, challenge, member_.token)), encrypts);
   guest->phase = Guest::Phase::kProof;
   return true;
 }

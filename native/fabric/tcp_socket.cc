@@ -43,6 +43,16 @@ bool Tune(int fd, const TcpTuning& tuning) {
          Set(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, dead_ms);
 }
 
+bool Pace(int fd, uint64_t bytes_per_second) {
+  return bytes_per_second == 0 || setsockopt(fd, SOL_SOCKET, SO_MAX_PACING_RATE, &bytes_per_second,
+                                             sizeof bytes_per_second) == 0;
+}
+
+bool BindSource(int fd, const TcpAddress& source) {
+  return source.length == 0 ||
+         bind(fd, reinterpret_cast<const sockaddr*>(&source.storage), source.length) == 0;
+}
+
 }  // namespace
 
 Status ParseTcpAddress(const std::string& text, uint16_t port, TcpAddress* address) {
@@ -88,7 +98,10 @@ Status ListenTcp(const TcpAddress& address, const TcpTuning& tuning, UniqueFd* l
 Status DialTcp(const TcpAddress& address, const TcpTuning& tuning, UniqueFd* dialled) {
   UniqueFd fd(socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   if (!fd.valid()) return Failed("socket");
-  if (!SizeBuffers(fd.get(), tuning) || !Tune(fd.get(), tuning)) return Failed("setsockopt");
+  if (!SizeBuffers(fd.get(), tuning) || !Tune(fd.get(), tuning) ||
+      !Pace(fd.get(), tuning.bytes_per_second))
+    return Failed("setsockopt");
+  if (!BindSource(fd.get(), tuning.source)) return Failed("bind");
   if (connect(fd.get(), reinterpret_cast<const sockaddr*>(&address.storage), address.length) != 0 &&
       errno != EINPROGRESS)
     return Failed("connect");

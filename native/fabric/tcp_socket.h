@@ -24,6 +24,9 @@ struct TcpAddress {
 struct TcpTuning {
   size_t buffer_bytes = 0;  // 0: the kernel decides
   Nanoseconds dead_after = 0;
+  // Of a socket that is dialled.
+  uint64_t bytes_per_second = 0;  // 0: unlimited
+  TcpAddress source{};            // without a length: routing chooses
 };
 
 // A numeric address. Errors: FABRIC_CONNECT, as those of the others.

@@ -108,6 +108,11 @@ struct TcpMember {
   static Status Parse(std::string_view descriptor, TcpMember* member);
 };
 
+// It may still be malformed.
+[[nodiscard]] inline bool IsTcpDescriptor(std::string_view descriptor) {
+  return descriptor.starts_with("falcon-tcp ");
+}
+
 // True if `bytes` from `address` on are within regions of these sizes.
 [[nodiscard]] bool IsWithin(const std::array<uint64_t, kMaxRegions>& region_bytes,
                             RemoteAddress address, uint64_t bytes);

@@ -162,7 +162,7 @@ class DataPlane final {
   Nanoseconds decider_at_ = 0;
   Nanoseconds next_release_ = 0;
   Op kept_op_ = UINT64_MAX;
-  Nanoseconds progress_at_ = 0;   // of the last entry of LogProgress
+  Nanoseconds progress_at_ = 0;    // of the last entry of LogProgress
   uint64_t progress_traffic_ = 0;  // GuestPort::unlogged_traffic then
   bool caught_up_told_ = false;
   uint32_t looks_ = kLooksPerRound;  // since the last round

@@ -156,27 +156,44 @@ Status Reactor::OpenFabric() {
   const PeerId self = options_.plane.self;
   if (options_.fabric == "shm")
     return MakeShmFabric({options_.shm_directory, options_.shm_name, self}, &fabric_);
-  if (options_.fabric == "tcp") {
-    TcpFabricOptions tcp;
-    tcp.address = options_.fabric_address;
-    tcp.port = options_.fabric_port;
-    tcp.listens = options_.fabric_port == 0;
-    tcp.encrypt = options_.fabric_encrypts;
-    return MakeTcpFabric(tcp, self, &fabric_);
-  }
+  if (options_.fabric == "tcp") return MakeTcpFabric(TcpOptions(), self, &fabric_);
   if (options_.fabric == "verbs") return OpenVerbs();
   return {"FABRIC_UNKNOWN", options_.fabric};
 }
 
+TcpFabricOptions Reactor::TcpOptions() const {
+  TcpFabricOptions tcp;
+  tcp.address = options_.fabric_address;
+  tcp.port = options_.fabric_port;
+  tcp.listens = options_.fabric_port == 0;
+  tcp.encrypt = options_.fabric_encrypts || options_.fabric != "tcp";
+  return tcp;
+}
+
 Status Reactor::OpenVerbs() {
-  if (Status s = MakeVerbsFabric(options_.verbs, options_.plane.self, &fabric_); !s.ok()) {
+  const PeerId self = options_.plane.self;
+  std::unique_ptr<Fabric> verbs;
+  if (Status s = MakeVerbsFabric(options_.verbs, self, &verbs); !s.ok()) {
     return {s.code(), s.detail() +
                           "; ibv_devinfo lists devices and ports (rdma.device, port and "
                           "gidIndex of the node choose), and rdma link add NAME type rxe "
                           "netdev DEVICE makes one of an ordinary network device"};
   }
-  verbs_ = static_cast<VerbsFabric*>(fabric_.get());
+  verbs_ = static_cast<VerbsFabric*>(verbs.get());
+  // An owner without a port has no other path to offer.
+  if (options_.fabric_port == 0) {
+    fabric_ = std::move(verbs);
+    return Ok();
+  }
+  std::unique_ptr<MixedFabric> mixed;
+  if (Status s = MixedFabric::Make(std::move(verbs), TcpOptions(), self, &mixed); !s.ok()) return s;
+  mixed_ = mixed.get();
+  fabric_ = std::move(mixed);
   return Ok();
+}
+
+void Reactor::SetRoute(PeerId peer, Route route) {
+  Post([this, peer, route = std::move(route)](DataPlane&) { fabric_->SetRoute(peer, route); });
 }
 
 void Reactor::Connect(PeerId peer, uint64_t connection, std::string descriptor) {

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "fabric/fabric.h"
+#include "fabric/mixed.h"
 #include "fabric/verbs.h"
 #include "log/wal.h"
 #include "os/inheriting_mutex.h"
@@ -78,6 +79,10 @@ class Reactor {
   Status ReadLog(Op from, std::vector<std::byte>* into);
   // What peers need to reach this replica; it may change with each connection.
   [[nodiscard]] std::string descriptor();
+  // With `verbs`: what they need to reach it over tcp instead.
+  [[nodiscard]] std::string tcp_descriptor() const {
+    return mixed_ == nullptr ? "" : mixed_->TcpDescriptor();
+  }
   [[nodiscard]] const std::vector<UniqueFd>& taps() const { return taps_; }
 
   Status Start(Notify notify);
@@ -88,6 +93,8 @@ class Reactor {
   [[nodiscard]] std::optional<VerbsLink> link();
   // DataPlane::Connect, on the reactor thread, once that is prepared. A failure is an event.
   void Connect(PeerId peer, uint64_t connection, std::string descriptor);
+  // Fabric::SetRoute, before the next Connect.
+  void SetRoute(PeerId peer, Route route);
   // Runs `command` on the reactor thread soon, in the order of the calls.
   void Post(std::function<void(DataPlane&)> command);
   // The deciding thread is alive.
@@ -110,6 +117,7 @@ class Reactor {
   Status OpenCards();
   Status MapFlowRecord();
   Status OpenFabric();
+  [[nodiscard]] TcpFabricOptions TcpOptions() const;
   Status OpenVerbs();
   void Run();
   bool Due();
@@ -142,7 +150,8 @@ class Reactor {
   std::unique_ptr<Wal> wal_;
   std::unique_ptr<DataPlane> plane_;
   std::unique_ptr<Load> load_;
-  VerbsFabric* verbs_ = nullptr;  // the fabric, if it is that one
+  MixedFabric* mixed_ = nullptr;  // the fabric, with `verbs`
+  VerbsFabric* verbs_ = nullptr;  // its part
   std::unique_ptr<Connector> connector_;
 
   UniqueFd epoll_;

@@ -12,7 +12,7 @@ import {
   statfsSync,
   writeSync,
 } from 'node:fs';
-import { release } from 'node:os';
+import { networkInterfaces, release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
 import { version } from '../lib/formats.js';
@@ -65,6 +65,8 @@ export interface HostFacts {
   readonly rdmaPorts: readonly RdmaPort[];
   /** Size of a packet in bytes, by the name of the bridge. */
   readonly bridges: Readonly<Record<string, number>>;
+  /** By interface. Older releases omit it. */
+  readonly addresses?: Readonly<Record<string, readonly string[]>>;
   readonly version: string;
   /** Versions of Debian's QEMU source. `newer` is from this host's apt lists. null: unknown. Older releases omit it. */
   readonly qemu?: { readonly installed: string; readonly newer: string | null } | null;
@@ -103,6 +105,12 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     bridgeDrops: rules?.bridged === false,
     rdmaPorts: rdmaPorts(),
     bridges: Object.fromEntries(bridgesHere().map(({ name, mtu }) => [name, mtu])),
+    addresses: Object.fromEntries(
+      Object.entries(networkInterfaces()).map(([name, all = []]) => [
+        name,
+        all.map(({ address }) => address),
+      ]),
+    ),
     version,
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
     numa: numaFacts(),

@@ -4,6 +4,8 @@
  * A configuration field that older releases do not know is `.optional()` and has no default: it then stays out of a
  * file that is written back, which those releases would refuse.
  */
+import { isIP, isIPv6, SocketAddress } from 'node:net';
+
 import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
@@ -38,6 +40,17 @@ export function list<Item extends z.ZodType>(item: Item, { min, max }: Range): z
 }
 
 export const ipv4Address = text(/^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/, 'an IPv4 address', 15);
+
+/** Link-local IPv6 addresses would need an interface. As the kernel prints them, so that equal addresses are equal texts. */
+export const ipAddress = z
+  .string('must be an IPv4 or IPv6 address')
+  .refine(
+    (value) => isIP(value) !== 0 && !/%|^fe[89ab].:|^::ffff:/i.test(value),
+    'must be an IPv4 or IPv6 address, and not link-local',
+  )
+  .overwrite((value) =>
+    isIPv6(value) ? new SocketAddress({ address: value, family: 'ipv6' }).address : value,
+  );
 
 export const tcpPort = integer({ min: 1, max: 65535 });
 

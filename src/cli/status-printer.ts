@@ -19,6 +19,7 @@ import { serves } from '../operations/observe/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/observe/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
 import { aligned } from './columns.js';
+import { pathLines } from './paths-printer.js';
 import { verifyLine } from './verify-printer.js';
 
 const columns: readonly (readonly [title: string, cell: (status: ReplicaStatus) => string])[] = [
@@ -45,6 +46,7 @@ export function statusTable({ config, directory }: ClusterPlace, rows: readonly 
   return [
     ...headLines(config, rows),
     ...table,
+    ...pathLines(rows),
     ...troubleLines(directory, rows),
     ...linkLines(rows),
     ...takeoverLines(rows),

@@ -7,6 +7,7 @@ import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { diskProgressText } from '../operations/observe/wait-reasons.js';
 import { answered } from '../operations/replicas.js';
 import { aligned } from './columns.js';
+import { pathLines } from './paths-printer.js';
 import { headLines, roleCell, troubleLines, waitingHeals } from './status-printer.js';
 
 const widthMax = 100;
@@ -44,6 +45,7 @@ export function statusSummary(
   return [
     ...[...headLines(config, rows).slice(0, -1), ...backups, ''].flatMap(folded),
     ...aligned([titles, ...fitted]),
+    ...pathLines(rows),
     ...[
       ...cells.flatMap((row, index) => (isLong(index) ? [`${row[0]}: ${row.at(-1)}`] : [])),
       ...troubleLines(directory, rows),

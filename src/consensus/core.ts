@@ -10,7 +10,15 @@ import type { LogTail } from '../wire/view-table.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { onMembers } from './on-members.js';
 import { onPromised } from './on-promised.js';
-import { onHeard, onPeerDoubt, onPeerDown, onPeerUp, onPersisted, onTick } from './on-tick.js';
+import {
+  onHeard,
+  onPeerDoubt,
+  onPeerDown,
+  onPeerRerouting,
+  onPeerUp,
+  onPersisted,
+  onTick,
+} from './on-tick.js';
 import { clearRecoveringIfCaughtUp, onFollow, onFollowing, onNewView } from './recv-follow.js';
 import { onPreVote, onPreVoteReply } from './recv-pre-vote.js';
 import { onTimeoutNow, standIfLogReaches } from './recv-timeout-now.js';
@@ -165,6 +173,8 @@ function dispatch(s: State, event: Event): void {
       return s.peers.has(event.node) ? onPeerUp(s, event.node) : undefined;
     case 'peer-down':
       return s.peers.has(event.node) ? onPeerDown(s, event.node) : undefined;
+    case 'peer-rerouting':
+      return onPeerRerouting(s, event.node, event.until);
     case 'peer-doubt':
       return s.peers.has(event.node) ? onPeerDoubt(s, event.node, event.doubted) : undefined;
     case 'feed-lost':

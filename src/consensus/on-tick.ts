@@ -66,7 +66,7 @@ function excuseShortPause(s: State, pausedMs: Milliseconds): void {
 /** Rule "quorum check": a primary that reaches no majority for an election timeout steps down (its gate is closed long since). */
 function resignWithoutLease(s: State): void {
   const phase = s.transfer?.phase;
-  if (phase === 'surrendering' || phase === 'handed') return;
+  if (phase === 'surrendering' || phase === 'handed' || s.now < s.reroutingUntil) return;
   const lapsedAt = Math.max(s.leaseEndsAt ?? 0, s.leaseGraceFrom + s.options.leaseMs);
   if (s.now < (s.leaseEndsAt ?? 0)) s.quorumCheck.succeeded();
   const timeoutMs = (s.options.electionTimeoutMinMs + s.options.electionTimeoutMaxMs) / 2;
@@ -107,7 +107,7 @@ function tickJoining(s: State): void {
 
 function tickElection(s: State): void {
   if (s.asking !== null || !mayStand(s) || s.hearsPrimary() || s.election.deadline === null) return;
-  if (s.now < s.election.deadline + lastResortDelayMs(s)) return;
+  if (s.now < Math.max(s.election.deadline + lastResortDelayMs(s), s.reroutingUntil)) return;
   s.suspect = s.primary ?? s.suspect;
   startAsking(s);
 }
@@ -163,6 +163,13 @@ export function onPeerDown(s: State, node: NodeId): void {
   s.peer(node).link = 'down';
   newConnection(s, node);
   suspectPrimary(s, node);
+}
+
+/** Rule "wait for a path": it only delays an election, and extends no lease. */
+export function onPeerRerouting(s: State, node: NodeId, until: Milliseconds): void {
+  if (s.role !== 'primary' && s.primary !== node) return;
+  s.reroutingUntil = until;
+  s.asking = null;
 }
 
 /** Nothing that was agreed on is touched: the connection is there, and what comes over it counts. */

@@ -118,6 +118,8 @@ export class State {
   lowerAckedAt: Milliseconds | null = null;
   /** Last heartbeat acknowledged to anybody, as far as this core has been told. */
   heardAt: Milliseconds | null = null;
+  /** A connection to or from the primary is moving to another path. Until then nobody stands or resigns for its silence. */
+  reroutingUntil: Milliseconds = -Infinity;
 
   /** End of the log as last told: exact at rest, at most a tick old in motion. Pre-votes go by it; votes do not. */
   lastStamp: Viewstamp;

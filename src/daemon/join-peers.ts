@@ -8,6 +8,7 @@ import { spokenFrom } from '../lib/formats.js';
 import { sleep } from '../lib/time.js';
 import type { Parts } from './parts.js';
 import type { Memory } from './state/remembered.js';
+import { nativeRoute, rdmaOptions } from './setup/routes.js';
 import { termsOf } from './setup/terms.js';
 
 export async function joinPeers({
@@ -19,7 +20,8 @@ export async function joinPeers({
   log,
   logger,
 }: Parts): Promise<Bootstrap> {
-  const { config, cluster, memory, safety } = stored;
+  const { config, cluster, node, memory, safety } = stored;
+  const isBusy = (peer: number): boolean => engine.vm.isResyncingWith(peer);
   const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
   await outliveLease(memory, leaseMs + driftMarginMs);
   await cpus.probe();
@@ -35,6 +37,9 @@ export async function joinPeers({
       excluded: () => members.excluded,
     },
     fabric: config.fabric,
+    ...(config.fabric === 'verbs' && { rdma: rdmaOptions(config, node, log.replica, isBusy) }),
+    isBusy,
+    onRerouting: (peer) => engine.onPeerRerouting(peer),
     terms: () => termsOf(cluster.config, engine.safety.state),
     cpus,
     shapes,
@@ -47,8 +52,12 @@ export async function joinPeers({
     },
     takeStream: (fd, head) => log.replica.takeStream(fd, head),
     onUrgent: (peer, message) => engine.onUrgent(peer, message),
-    onPeerUp: (peer, connection, descriptor) => {
-      logger.info({ peer: members.names[peer] }, 'peer connected');
+    onPeerUp: (peer, connection, descriptor, route) => {
+      logger.info(
+        { peer: members.names[peer], fabric: route.fabric, address: route.path?.to },
+        'peer connected',
+      );
+      log.replica.setRoute(peer, nativeRoute(route, node));
       engine.onPeerUp(peer, connection, descriptor);
     },
     onPeerBack: (peer) => {

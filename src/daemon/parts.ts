@@ -165,6 +165,7 @@ export class Parts {
     refused: this.bootstrap?.refused ?? noRefusals,
     refusals: this.bootstrap?.refusals ?? new Map(),
     members: this.members.all,
+    pathsTo: (peer) => this.bootstrap?.routes.statusOf(peer, this.engine.vm.roster.receivesFrom(peer)) ?? [],
     schedule: this.scheduler.status,
   });
 
@@ -217,19 +218,22 @@ export class Parts {
         write: () => forced.writes(),
       },
       keepRecord: (next) =>
-        this.shapes.learn(next.shape, () =>
-          recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn }),
-        ),
+        this.shapes.learn(next.shape, async () => {
+          await recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn });
+          members.follow();
+        }),
       keepMembership: (next) => members.keep(next),
       scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
       ...(this.vm.qemu && {
         turnBoard: new TurnFiles({ cluster: this.stored.config.cluster, node: node.name, warn }),
       }),
       cpuMismatch: (peer) => this.cpus.mismatch(peer),
-      reconnect: (peer, why) => {
+      reconnect: (peer, why, broke) => {
         logger.debug({ peer, why }, 'reconnects');
+        if (broke) this.bootstrap?.routes.broke(peer);
         this.bootstrap?.reset(peer);
       },
+      suspectPath: (peer) => this.bootstrap?.routes.suspect(peer),
       sendUrgent: (peer, bytes) => this.bootstrap?.send(peer, bytes),
       fail: (why) => this.end(failure(names.in(why))),
       decided: (verdict) => reporting.run(() => this.publish(eventOf(verdict, node.name, view()))),

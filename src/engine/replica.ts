@@ -216,6 +216,12 @@ export class ReplicaEngine {
     this.vm.reportSoon();
   }
 
+  /** The peer answers on another path, and is about to be connected over that. */
+  onPeerRerouting(peer: NodeId): void {
+    const now = this.ports.clock.now();
+    this.step({ type: 'peer-rerouting', now, node: peer, until: now + bounds.pathReroutingMs });
+  }
+
   /** Another host has taken the peer's place: the one before is not listened to any more. */
   onPeerReplaced(peer: NodeId): void {
     this.shutOut(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
@@ -270,6 +276,7 @@ export class ReplicaEngine {
     });
     this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
+    this.suspectPaths(now);
     const leads = progress.role === 'leading' ? this.leadingView : null;
     this.safety.tick(now, leads, progress.forced);
     this.membership.tick(now, leads);
@@ -314,6 +321,15 @@ export class ReplicaEngine {
       handsOver: () => this.handover.running,
       cutOff: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
     });
+  }
+
+  /** Two backups exchange only reports. They are judged by the lease too if the primary is silent, since they may have to elect. */
+  private suspectPaths(now: number): void {
+    const { peers, primary } = this;
+    const isQuiet = (peer: NodeId): boolean => !peers.isHeard(peer, now - this.detection.waits.leaseMs);
+    const byLease = this.role === 'primary' || (primary !== null && isQuiet(primary));
+    for (const peer of peers.connected)
+      if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);
   }
 
   /** All members are there, and know stretched leases. */

@@ -51,7 +51,10 @@ export class ReplicatedVm {
     | 'saveEvidence'
   >;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
-  readonly roster: Pick<Roster, 'survey' | 'isHeard' | 'follows' | 'inSync' | 'holders' | 'bootable'>;
+  readonly roster: Pick<
+    Roster,
+    'survey' | 'isHeard' | 'receivesFrom' | 'follows' | 'inSync' | 'holders' | 'bootable'
+  >;
   readonly record: Pick<
     SharedRecord,
     'current' | 'commit' | 'propose' | 'adopt' | 'adoptShape' | 'onPeerUp' | 'idle'
@@ -250,6 +253,11 @@ export class ReplicatedVm {
       default:
         return transfer.onPlaneEvent(event);
     }
+  }
+
+  isResyncingWith(peer: NodeId): boolean {
+    const { sessions, receiving } = this.parts.transfer;
+    return [receiving, ...sessions].some((one) => one?.peer === peer);
   }
 
   onCaughtUp(view: View): void {

@@ -152,8 +152,10 @@ export interface EnginePorts {
   readonly turnBoard?: TurnBoard | undefined;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
-  /** Asks the bootstrap to make the connection to a peer anew. */
-  readonly reconnect: (peer: NodeId, why: string) => void;
+  /** Asks the bootstrap to make the connection to a peer anew. `broke`: it has failed by itself. */
+  readonly reconnect: (peer: NodeId, why: string, broke: boolean) => void;
+  /** On every tick while a peer is silent. Its path may have failed. */
+  readonly suspectPath?: ((peer: NodeId) => void) | undefined;
   /** Sends by the side channel, whose other end calls `onUrgent`. Absent: there is none. */
   readonly sendUrgent?: ((peer: NodeId, bytes: Uint8Array) => void) | undefined;
   /** What the guard has decided, for people to read later. */

@@ -28,6 +28,7 @@ export interface MemberHost {
   readonly node: NodeId;
   readonly incarnation: number;
   readonly address: string;
+  readonly fallbacks?: readonly string[];
   readonly port: number;
   readonly ssh: string | null;
 }
@@ -112,10 +113,11 @@ export function isRecordEntry(value: unknown): value is RecordEntry {
 }
 
 function isHost(value: unknown): boolean {
-  const { node, incarnation, address, port, ssh } = fieldsOf<MemberHost>(value);
+  const { node, incarnation, address, fallbacks = [], port, ssh } = fieldsOf<MemberHost>(value);
   return (
     areCounts([node, incarnation, port]) &&
-    typeof address === 'string' &&
+    Array.isArray(fallbacks) &&
+    [address, ...(fallbacks as unknown[])].every((one) => typeof one === 'string') &&
     (ssh === null || typeof ssh === 'string')
   );
 }

@@ -4,7 +4,15 @@ import { z } from 'zod';
 import type { HostFacts } from '../adapters/host-facts.js';
 import type { HostLink } from '../adapters/host/link-speed.js';
 import type { EventRecord } from '../api/admin/events.js';
-import { bridgePort, clusterName, file, ipv4Address, lowerCaseName, tcpPort } from '../api/fields.js';
+import {
+  bridgePort,
+  clusterName,
+  file,
+  ipAddress,
+  ipv4Address,
+  lowerCaseName,
+  tcpPort,
+} from '../api/fields.js';
 import { returns } from '../api/admin/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/admin/request-table.js';
 import { cpuSpecSchema } from '../api/config/vm-config.js';
@@ -156,7 +164,8 @@ export const hostRequests = {
     description: "One step of the test whether the members reach each other's ports.",
     params: ofReplica.extend({
       step: z.enum(portProbeSteps).describe('`listen` does nothing where the daemon listens.'),
-      address: ipv4Address.describe("A member's address."),
+      address: ipAddress.describe("A member's address."),
+      from: ipAddress.optional().describe('With `dial`: the source address.'),
       port: tcpPort.describe('Its port.'),
     }),
     result: returns<string | null>('why it has failed, or `null`'),
@@ -246,7 +255,7 @@ export const hostRequests = {
   link: {
     description: 'Report the speed of the NIC below an address of the host.',
     params: z.object({
-      address: ipv4Address.describe('The address.'),
+      address: ipAddress.describe('The address.'),
       bridges: z.array(bridgePort).describe("The VM's bridges, which may share that NIC."),
     }),
     result: returns<HostLink | null>('`{nic, bitsPerSecond, carriesLan}`; `null`: it is unknown'),

@@ -38,6 +38,7 @@ import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { repositoryRoot } from '../lib/root.js';
 import { monotonicMs } from '../lib/time.js';
+import { addressesOf } from '../paths/pairs.js';
 
 type Waiter = Pick<Interrupt, 'check' | 'pause'>;
 
@@ -53,10 +54,11 @@ export interface Launched {
   ended: string | null;
 }
 
-/** Whether this machine has the node's address. One that no other machine reaches by ssh is looked for here in any case. */
-export function isHere({ ssh, address }: Pick<NodeConfig, 'ssh' | 'address'>): boolean {
-  if (ssh === null) return true;
-  return Object.values(networkInterfaces()).some((found) => found?.some((one) => one.address === address));
+/** Whether this machine has one of the node's addresses. One that no other machine reaches by ssh is looked for here in any case. */
+export function isHere(node: Pick<NodeConfig, 'ssh' | 'address' | 'fallbacks'>): boolean {
+  if (node.ssh === null) return true;
+  const own = Object.values(networkInterfaces()).flatMap((found) => found ?? []);
+  return own.some(({ address }) => addressesOf(node).includes(address));
 }
 
 /** Returns when all answer. `only`: that node alone. Errors: HOST_WRONG, ALREADY_RUNNING, START_FAILED, INTERRUPTED. */

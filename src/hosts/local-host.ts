@@ -47,6 +47,7 @@ import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.
 import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
+import { addressesOf } from '../paths/pairs.js';
 import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
@@ -222,8 +223,8 @@ export class LocalHost implements Host {
   async probePort(step: PortProbeStep): Promise<string | null> {
     if (step.step === 'listen' && (await this.fate()).running) {
       const config = await this.ask('config').then(parseConfig, () => this.place.config);
-      const { address, port } = nodeNamed(config, this.node.name);
-      if (address === step.address && port === step.port) return null;
+      const node = nodeNamed(config, this.node.name);
+      if (addressesOf(node).includes(step.address) && node.port === step.port) return null;
     }
     return runPortProbeStep(step);
   }

@@ -11,13 +11,15 @@ export interface PortProbeStep {
   readonly step: (typeof portProbeSteps)[number];
   readonly address: string;
   readonly port: number;
+  /** With `dial`: the source address. Absent: routing chooses. */
+  readonly from?: string | undefined;
 }
 
 const listeners = new Map<string, Server>();
 
 /** Returns why it has failed; null: it has not. The caller skips `listen` where its daemon listens. */
-export function runPortProbeStep({ step, address, port }: PortProbeStep): Promise<string | null> {
-  if (step === 'dial') return dial(address, port);
+export function runPortProbeStep({ step, address, port, from }: PortProbeStep): Promise<string | null> {
+  if (step === 'dial') return dial(address, port, from);
   const name = `${address}:${port}`;
   listeners.get(name)?.close();
   listeners.delete(name);
@@ -37,9 +39,14 @@ function whyNotListening(error: Error, address: string, port: number): string {
   return errnoOf(error) === 'EADDRNOTAVAIL' ? `does not have the address ${address}` : messageOf(error);
 }
 
-function dial(host: string, port: number): Promise<string | null> {
+function dial(host: string, port: number, from?: string): Promise<string | null> {
   return new Promise((resolve) => {
-    const socket = connect({ host, port, timeout: bounds.portDialMs });
+    const socket = connect({
+      host,
+      port,
+      timeout: bounds.portDialMs,
+      ...(from !== undefined && { localAddress: from }),
+    });
     const end = (why: string | null): void => {
       socket.destroy();
       resolve(why);

@@ -16,7 +16,12 @@ export async function relocate(
   config: ClusterConfig,
   to: { readonly ssh: string; readonly address: string },
 ): Promise<void> {
-  const nodes = config.nodes.map((node) => ({ ...node, ...to, incarnation: node.incarnation + 1 }));
+  const nodes = config.nodes.map((node) => ({
+    ...node,
+    ...to,
+    fallbacks: undefined,
+    incarnation: node.incarnation + 1,
+  }));
   const place = { directory: mkdtempSync(join(tmpdir(), 'falcon-')), config: { ...config, nodes } };
   try {
     writeSecret(place.directory, newSecret());

@@ -21,6 +21,7 @@ import { isRecord } from '../api/schema.js';
 import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord } from '../lib/forced-file.js';
+import { addressesOf } from '../paths/pairs.js';
 import type { hostRequests } from './host-requests.js';
 import { clusterHere } from './hosted.js';
 import { hostedClusters } from './unit.js';
@@ -97,7 +98,7 @@ export function restrictHandlers(handlers: Handlers): Handlers {
     },
     'port-probe': (params) => {
       const { nodes } = clusterHere(params.cluster, openLastGood).config;
-      if (!nodes.some(({ address, port }) => address === params.address && port === params.port))
+      if (!nodes.some((node) => addressesOf(node).includes(params.address) && node.port === params.port))
         throw new FalconError('HOST_RESTRICTED', "use your own key to change a member's address");
       return handlers['port-probe'](params);
     },

@@ -70,6 +70,28 @@ export const defaultBounds = {
   /** A connection that lasted so long is dialled anew at once; others by and by. */
   bootstrapSettledMs: 2_000,
   bootstrapWarningEveryMs: 10_000,
+  /** A member's addresses beside its preferred one. */
+  fallbacksMax: 3,
+  /** Between two probes of a path: usually, while the fabric is silent, and of an optional one that has never worked. */
+  pathProbeMs: 1_000,
+  pathUrgentMs: 25,
+  pathUnusedMs: 60_000,
+  /** The path in use has failed when another has answered so many rounds without it. */
+  pathRoundsLost: 4,
+  /** A path that answers so much later than another has been interrupted. */
+  pathLateMs: 200,
+  /** A probe connection without an answer is closed. */
+  pathDownMs: 2_000,
+  /** The fabric counts as silent for so long after either member has missed the other. */
+  pathSuspicionMs: 400,
+  /** An election waits so long for a pair that is moving to another path. */
+  pathReroutingMs: 400,
+  pathHoldMinMs: 5_000,
+  pathHoldMaxMs: 320_000,
+  /** A fallback takes half of its NIC's speed. This is assumed of a NIC that reports none. */
+  fallbackLinkMbit: 1_000,
+  /** The most that a test of RDMA between two daemons takes. */
+  rdmaRetestMs: 10_000,
 
   // the engine
   tickMs: 5,

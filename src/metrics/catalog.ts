@@ -4,6 +4,8 @@ import { isServing } from '../api/admin/status.js';
 import { hasWarning, scheduleStates } from '../guest/schedule.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { LatencyHistogram } from '../lib/latencies.js';
+import { pathStates } from '../paths/pairs.js';
+import type { PathStatus } from '../paths/pairs.js';
 import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
 
 export type Series = readonly [labels: Readonly<Record<string, string>>, value: number];
@@ -110,6 +112,14 @@ const consensus: readonly Metric[] = [
     'falcon_fabric_written_bytes_total',
     'Bytes written to other replicas.',
     ({ status }) => status.link.writtenBytes,
+  ),
+  gauge('falcon_path_state', '1 for the state of each path to another member.', ({ status }) =>
+    pathsOf(status).flatMap(([labels, { state }]) => oneHot('state', pathStates, state, labels)),
+  ),
+  gauge('falcon_path_round_trip_seconds', 'The round trip of each path that is probed.', ({ status }) =>
+    pathsOf(status).flatMap(([labels, { roundTripMs }]): Series[] =>
+      roundTripMs === null ? [] : [[labels, roundTripMs / 1000]],
+    ),
   ),
   counter(
     'falcon_fabric_errors_total',
@@ -241,6 +251,12 @@ export const catalog: readonly Metric[] = [
   schedule,
   fleet,
 ].flat();
+
+function pathsOf({ peers }: MetricsSample['status']): (readonly [labels: Series[0], path: PathStatus])[] {
+  return peers.flatMap(({ name, paths = [] }) =>
+    paths.map((path) => [{ member: name, from: path.from, to: path.to, fabric: path.fabric }, path] as const),
+  );
+}
 
 function byLabel(label: string, values: Readonly<Record<string, number>>, more: Series[0] = {}): Series[] {
   return Object.entries(values).map(([key, value]) => [{ ...more, [label]: key }, value]);

@@ -7,6 +7,7 @@ import { Worker } from 'node:worker_threads';
 
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
+import { withPort } from '../paths/pairs.js';
 import type { MetricsSample } from './sample.js';
 
 export interface ExporterOptions {
@@ -62,7 +63,7 @@ export class Exporter {
     const { address, port } = this.options;
     if (this.closed) return;
     if (message === 'listening')
-      return this.ports.log('info', `metrics at http://${address}:${port}/metrics`);
+      return this.ports.log('info', `metrics at http://${withPort(address, port)}/metrics`);
     try {
       this.worker?.postMessage(this.ports.sample());
     } catch (error) {

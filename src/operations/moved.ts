@@ -70,8 +70,8 @@ export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<
     const there = known?.nodes.find(({ name }) => name === node.name);
     if (there === undefined || there.incarnation <= node.incarnation) return node;
     moved.push(node.name);
-    const { address, port, incarnation, ssh } = there;
-    return { ...node, address, port, incarnation, ssh };
+    const { address, fallbacks, port, incarnation, ssh } = there;
+    return { ...node, address, fallbacks, port, incarnation, ssh };
   });
   if (moved.length === 0 && before === written) return { place, rows, moved };
   const config = parseConfig({ ...before, nodes });

@@ -1,8 +1,10 @@
-/** Whether every host can connect to the port of every other member. */
+/** Whether every host can connect to the port of every other member, over each of their paths. */
 import type { NodeConfig } from '../api/config/config.js';
 import type { Host } from '../hosts/host.js';
 import type { PortProbeStep } from '../hosts/port-probe.js';
 import { asFalconError } from '../lib/errors.js';
+import { addressesOf, pathsBetween } from '../paths/pairs.js';
+import type { Path } from '../paths/pairs.js';
 
 /** As `falcon doctor` prints it. */
 interface Finding {
@@ -12,43 +14,97 @@ interface Finding {
   readonly remedy: string;
 }
 
-type Place = Pick<NodeConfig, 'name' | 'address' | 'port'>;
+type Place = Pick<NodeConfig, 'name' | 'address' | 'fallbacks' | 'port'>;
 type HostOf = (node: string) => Pick<Host, 'probePort'>;
 
-/** One for each of `nodes`; none if there is only one. */
+interface Tried extends Path {
+  readonly by: string;
+  /** null: it works. */
+  readonly why: string | null;
+}
+
+/** One for each of `nodes`, and one for the fallbacks of each that has some. None if there is only one node. */
 export async function portFindings(hostOf: HostOf, nodes: readonly Place[]): Promise<Finding[]> {
   if (nodes.length < 2) return [];
-  const probe = (on: Place, step: PortProbeStep['step'], { address, port }: Place): Promise<string | null> =>
-    hostOf(on.name).probePort({ step, address, port });
-  const listens = await Promise.allSettled(nodes.map((node) => probe(node, 'listen', node)));
-  const able = nodes.filter((_node, i) => listens[i]!.status === 'fulfilled');
-  const examine = async (node: Place, listen: PromiseSettledResult<string | null>): Promise<Finding> => {
-    const { name, address, port } = node;
-    const what = `port of ${name}`;
-    if (listen.status === 'rejected') return untested(what, name, listen.reason);
-    if (listen.value !== null)
-      return {
-        what,
-        state: 'bad',
-        found: `${name} ${listen.value}`,
-        remedy: 'correct the host, or falcon.json',
-      };
-    const others = able.filter((other) => other !== node);
-    const failures = await Promise.all(
-      others.map(async (other) => {
-        const why = await probe(other, 'dial', node).catch((error: unknown) => asFalconError(error).message);
-        return why === null ? [] : [`${other.name} (${why})`];
-      }),
+  const onOwnAddresses = (node: Place, step: PortProbeStep['step']): Promise<(string | null)[]> =>
+    Promise.all(
+      addressesOf(node).map((address) => hostOf(node.name).probePort({ step, address, port: node.port })),
     );
-    const place = `TCP port ${port} of ${address}`;
-    if (failures.flat().length === 0)
-      return { what, state: 'good', found: `${place} is reachable`, remedy: '' };
-    const found = `${place} is blocked for ${failures.flat().join(' and ')}`;
-    return { what, state: 'bad', found, remedy: `open it in the firewalls of ${name} and between the hosts` };
+  const listens = await Promise.allSettled(nodes.map((node) => onOwnAddresses(node, 'listen')));
+  const able = nodes.filter((_node, i) => listens[i]!.status === 'fulfilled');
+  const examine = async (node: Place, listen: (typeof listens)[number]): Promise<Finding[]> => {
+    const what = `port of ${node.name}`;
+    if (listen.status === 'rejected') return [untested(what, node.name, listen.reason)];
+    const [why = null] = listen.value;
+    if (why !== null)
+      return [
+        { what, state: 'bad', found: `${node.name} ${why}`, remedy: 'correct the host, or falcon.json' },
+      ];
+    const others = able.filter((other) => other !== node);
+    const tried = await Promise.all(others.map((other) => tryPaths(hostOf, other, node)));
+    return [preferredFinding(node, tried), ...fallbackFindings(node, tried)];
   };
   const findings = await Promise.all(nodes.map((node, i) => examine(node, listens[i]!)));
-  await Promise.allSettled(able.map((node) => probe(node, 'close', node)));
-  return findings;
+  await Promise.allSettled(able.map((node) => onOwnAddresses(node, 'close')));
+  return findings.flat();
+}
+
+function tryPaths(hostOf: HostOf, from: Place, to: Place): Promise<Tried[]> {
+  const paths = pathsBetween(from, to);
+  const attempt = async (path: Path): Promise<Tried> => {
+    const source = (paths.length > 1 || path.isFallback) && { from: path.from };
+    const why = await hostOf(from.name)
+      .probePort({ step: 'dial', address: path.to, port: to.port, ...source })
+      .catch((error: unknown) => asFalconError(error).message);
+    return { ...path, by: from.name, why };
+  };
+  return Promise.all(paths.map(attempt));
+}
+
+/** `tried`: by each other member. An optional path need not work if another does. */
+function preferredFinding({ name, port }: Place, tried: readonly (readonly Tried[])[]): Finding {
+  const what = `port of ${name}`;
+  const blocked = tried.flatMap((paths) => {
+    const [first] = paths;
+    const hasOther = first?.isOptional === true && paths.some(({ why }) => why === null);
+    return first === undefined || first.why === null || hasOther ? [] : [first];
+  });
+  if (blocked.length > 0)
+    return { what, state: 'bad', found: blockedPaths(port, blocked), remedy: firewallRemedy(name) };
+  const used = new Set(tried.flatMap((paths) => paths.find(({ why }) => why === null)?.to ?? []));
+  return {
+    what,
+    state: 'good',
+    found: `TCP port ${port} of ${[...used].join(' and ')} is reachable`,
+    remedy: '',
+  };
+}
+
+/** None if no other member has a fallback path to it. */
+function fallbackFindings({ name, port }: Place, tried: readonly (readonly Tried[])[]): Finding[] {
+  const what = `fallback of ${name}`;
+  const fallbacks = tried.map((paths) => paths.filter(({ isFallback }) => isFallback));
+  if (fallbacks.flat().length === 0) return [];
+  const blocked = fallbacks.flatMap((paths) => {
+    const noneWorks = paths.every(({ why }) => why !== null);
+    return paths.filter(({ why, isOptional }) => why !== null && (noneWorks || !isOptional));
+  });
+  if (blocked.length > 0)
+    return [{ what, state: 'warning', found: blockedPaths(port, blocked), remedy: firewallRemedy(name) }];
+  const sources = fallbacks.flat().flatMap(({ from, why }) => (why === null ? [from] : []));
+  return [{ what, state: 'good', found: `it is reachable from ${sources.join(' and ')}`, remedy: '' }];
+}
+
+function blockedPaths(port: number, blocked: readonly Tried[]): string {
+  const textOf = (address: string): string => {
+    const who = blocked.filter(({ to }) => to === address).map(({ by, why }) => `${by} (${why})`);
+    return `TCP port ${port} of ${address} is blocked for ${who.join(' and ')}`;
+  };
+  return [...new Set(blocked.map(({ to }) => to))].map(textOf).join('; ');
+}
+
+function firewallRemedy(name: string): string {
+  return `open it in the firewalls of ${name} and between the hosts`;
 }
 
 function untested(what: string, name: string, error: unknown): Finding {

@@ -4,6 +4,7 @@ import { z } from 'zod';
 import { healthStates } from '../api/admin/health.js';
 import type { Parsed } from '../api/schema.js';
 import { bounds } from '../lib/bounds.js';
+import { pathStates } from '../paths/pairs.js';
 
 const time = z.iso.datetime();
 const count = z.int().nonnegative();
@@ -35,6 +36,9 @@ const host = z.object({
       lagOps: z.int().describe('Committed entries that its guest has not received.'),
       uptimeMs: z.number(),
       version: z.string(),
+      paths: z
+        .array(z.object({ peer: nodeName, to: z.string(), fabric: z.string(), state: z.enum(pathStates) }))
+        .describe('Its paths to the members to which it has several, the preferred ones first.'),
     })
     .nullable()
     .describe('null if the replica did not respond.'),

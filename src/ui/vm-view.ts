@@ -4,6 +4,7 @@ import { memberIn, verdictOf } from '../api/admin/protection.js';
 import type { StatusRow } from '../api/admin/status.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { Health } from '../operations/observe/health.js';
+import { shownPaths } from '../operations/observe/path-text.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { answered, primaryOf } from '../operations/replicas.js';
 import type { ActionView, HostView, VmView } from './schemas.js';
@@ -71,9 +72,12 @@ function hostView(
     };
   const { role, guest, view, commitOp, lagOps, uptimeMs, version } = row;
   const passive = guest.passive === true;
+  const paths = row.peers.flatMap((peer) =>
+    shownPaths(peer).map(({ to, fabric, state }) => ({ peer: peer.name, to, fabric, state })),
+  );
   return {
     ...host,
-    replica: { role, passive, guest: guest.state, view, commitOp, lagOps, uptimeMs, version },
+    replica: { role, passive, guest: guest.state, view, commitOp, lagOps, uptimeMs, version, paths },
     error: null,
   };
 }

@@ -23,6 +23,8 @@ export const mailTags = {
   verdict: 12,
   /** A heartbeat or its echo on the side channel (native/plane/replication/side_channel.cc). */
   beat: 13,
+  /** On the side channel too (src/adapters/control/rdma-recovery.ts). */
+  rdmaTest: 14,
 } as const;
 
 /** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
@@ -43,8 +45,8 @@ export const largeGuestProtocol = 12;
 /** The protocol that added adopted guests, departures and the side channel. */
 export const adoptionProtocol = 13;
 
-/** From this protocol on, members have several paths, and input may bypass the log. */
-export const pathsProtocol = 13;
+/** From this protocol on, input may bypass the log. */
+export const bypassProtocol = 13;
 
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [

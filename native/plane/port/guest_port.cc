@@ -192,9 +192,8 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
   if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
     announcer_.Reached();
   size_t length = 0;
-  const bool wanted =
-      guest_ != GuestMode::kNone && !(hears_predecessor_ && IsOfGuest(frame)) &&
-      (leading ? admit_input_ && guest_ == GuestMode::kRunning : Pools());
+  const bool wanted = guest_ != GuestMode::kNone && !(hears_predecessor_ && IsOfGuest(frame)) &&
+                      (leading ? admit_input_ && guest_ == GuestMode::kRunning : Pools());
   if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
     const Frame normalised(normalised_.data(), length);
     const bool datagram = leading && IsDatagram(normalised);

@@ -148,6 +148,14 @@ export interface NativeLink {
 }
 
 /** Calls block, and throw errors with codes. */
+/** `Route` of native/fabric/fabric.h. */
+export interface NativeRoute {
+  readonly from: string;
+  readonly to: string;
+  readonly encrypts: boolean;
+  readonly bytesPerSecond: number;
+}
+
 export interface NativeRdmaProbe {
   link(): NativeLink;
   descriptor(): string;
@@ -228,6 +236,10 @@ export interface NativeReplica {
   /** Whole entries of the recovered log from an op on, some of them at a time; none at its end. Before `start`. Throws WAL_READ. */
   readLog(from: number): Uint8Array;
   descriptor(): Uint8Array;
+  /** With `verbs`: for peers that use `tcp` instead. */
+  tcpDescriptor(): Uint8Array;
+  /** For the `tcp` connections that are made from now on. */
+  setRoute(peer: number, route: NativeRoute): void;
   /** null: not verbs. */
   link(): NativeLink | null;
   /** In the order of `taps`. */

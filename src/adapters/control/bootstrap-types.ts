@@ -3,6 +3,7 @@ import type { ShapeOffer } from '../../guest/shape.js';
 import type { CpuReport } from '../../lib/cpu.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Range } from '../../lib/formats.js';
+import type { Path } from '../../paths/pairs.js';
 import type { Membership } from '../../wire/membership.js';
 import type { Terms } from './hello.js';
 
@@ -10,9 +11,38 @@ export interface BootstrapMember {
   readonly index: number;
   readonly name: string;
   readonly address: string;
+  readonly fallbacks?: readonly string[] | undefined;
   readonly port: number;
+  readonly isWitness?: boolean;
   /** Grows when another host takes the member's place: an earlier one is refused. */
   readonly incarnation: number;
+}
+
+/** What carries the connection to one peer. */
+export interface Route {
+  /** null: the preferred addresses, with the source left to routing. */
+  readonly path: Path | null;
+  readonly fabric: string;
+  /** The peer's, for that fabric. */
+  readonly descriptor: Uint8Array;
+}
+
+/** Queue pairs and memory of its own, for one test with one peer. Each step rejects if it fails, or once it is closed. */
+export interface RdmaTest {
+  descriptor(): Promise<string>;
+  connect(connection: number, descriptor: string): Promise<void>;
+  /** Writes to the peer, and reads that back. */
+  write(): Promise<void>;
+  close(): void;
+}
+
+export interface RdmaOptions {
+  /** This member has a port whose link is up. */
+  isUp(): boolean;
+  isBusy(peer: number): boolean;
+  tcpDescriptor(): Uint8Array;
+  /** It closes by itself after `rdmaRetestMs`. */
+  test(peer: number): RdmaTest;
 }
 
 export interface BootstrapOptions {
@@ -24,6 +54,12 @@ export interface BootstrapOptions {
   readonly self: BootstrapMember;
   readonly members: readonly BootstrapMember[];
   readonly fabric: string;
+  /** With `verbs`, which falls back to `tcp`. */
+  readonly rdma?: RdmaOptions;
+  /** A resync with the peer runs, which a move to a better path would abort. */
+  isBusy?(peer: number): boolean;
+  /** The peer answers on another path than the one in use, and is about to be connected over that. */
+  onRerouting?(peer: number): void;
   /** What else must be the same on all members; who they are and the fabric always must. */
   readonly terms: () => Terms;
   /** Exchanged in the hellos. No member is refused for its CPU. */
@@ -55,7 +91,7 @@ export interface BootstrapOptions {
   /** What the peer has given to `send`. */
   onUrgent?(peer: number, message: Uint8Array): void;
   /** A new connection is to be made, whatever was there before. */
-  onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
+  onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array, route: Route): void;
   /** The peer is met again, and both sides have the same connection of the fabric still. */
   onPeerBack(peer: number): void;
   /** The bootstrap's connection has ended, which says nothing of the fabric's. */

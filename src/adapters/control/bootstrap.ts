@@ -7,30 +7,39 @@
  * The connection stays open as the side channel for heartbeats and votes, and because its end is the quickest hint that the peer
  * is gone; a hint only, since the fabric tells who lives. When both still have the same connection of the fabric, they keep it.
  *
+ * routes.ts chooses the path that is dialled, and the fabric on it. A pair moves to another path by meeting again there.
+ *
  * A member is let in only if all that safety rests on is the same on both sides. Both compare, and both say why not.
  */
 import { createHash, randomBytes } from 'node:crypto';
-import type { Server, Socket } from 'node:net';
-import { connect as tlsConnect, createServer } from 'node:tls';
+import type { Socket } from 'node:net';
+import { createServer } from 'node:tls';
 import type { Server as TlsServer, TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
-import { errnoOf, messageOf } from '../../lib/errors.js';
+import { messageOf } from '../../lib/errors.js';
 import { rangeText, spokenByAll } from '../../lib/formats.js';
-import { adoptionProtocol } from '../../wire/engine-mail.js';
+import { addressesOf } from '../../paths/pairs.js';
+import type { Path } from '../../paths/pairs.js';
+import { adoptionProtocol, mailTags } from '../../wire/engine-mail.js';
 import { compareVersions, firstVersion } from '../../wire/membership.js';
 import { noRefusals } from './bootstrap-types.js';
 import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
 import { framed, FrameReader } from './frames.js';
 import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';
 import type { ForeignHello, Hello, Terms } from './hello.js';
-import { listenAsMember } from './member-port.js';
+import { MemberPort } from './member-port.js';
+import { Routes } from './routes.js';
+import { bootstrapIdentity, dialTls, isTlsError, probeSuffix, tlsOptions } from './tls.js';
+import type { Destination } from './tls.js';
 
-export { noRefusals };
+export { bootstrapIdentity, noRefusals };
 export type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals };
 
 interface Redial {
   timer: NodeJS.Timeout | null;
+  /** Of the last dial. */
+  socket: TLSSocket | null;
   delayMs: number;
   /** performance.now() of the hello of the connection that is, or was last; null: none since the last dial. */
   metAt: number | null;
@@ -44,31 +53,20 @@ interface Stranger {
   refused: boolean;
 }
 
-// TLS 1.2 because Node offers external pre-shared keys there only; ephemeral keys, so that a secret that leaks
-// later opens no recorded hello.
-const tlsOptions = {
-  minVersion: 'TLSv1.2',
-  maxVersion: 'TLSv1.2',
-  ciphers: 'ECDHE-PSK-CHACHA20-POLY1305',
-} as const;
 const noConnection = new Uint8Array();
 /** For an id that no member has. */
 const nowhere = { incarnation: 0, address: '0.0.0.0', port: 0 } as const;
-
-/** The name of a cluster's secret, which crosses the network in the clear and tells nothing of either. */
-export function bootstrapIdentity(cluster: string, secret: Uint8Array): string {
-  return createHash('sha256').update(cluster).update(secret).digest('hex').slice(0, 16);
-}
 
 export class Bootstrap {
   readonly refused: { -readonly [Key in keyof Refusals]: number } = { ...noRefusals };
   /** By member, those that were refused when they were met last. */
   readonly refusals = new Map<number, Refusal>();
+  readonly routes: Routes;
   private readonly options: BootstrapOptions;
   private readonly links = new Map<number, TLSSocket>();
   private readonly redials = new Map<number, Redial>();
   private readonly tls: TlsServer;
-  private server: Server | null = null;
+  private readonly port: MemberPort;
   private readonly open = new Set<Socket>();
   /** By member: the newest version of the protocol that it knows. */
   private readonly speaks = new Map<number, number>();
@@ -88,15 +86,36 @@ export class Bootstrap {
     this.options = options;
     this.members = new Map(options.members.map((member) => [member.index, member]));
     this.secrets = [options.secret, ...(options.alsoAccepted ?? [])];
+    const probes = new WeakSet<TLSSocket>();
     this.tls = createServer({
       ...tlsOptions,
       handshakeTimeout: bounds.bootstrapHandshakeMs,
-      pskCallback: (_socket, identity) => {
-        const secret = this.secrets.find((one) => bootstrapIdentity(options.cluster, one) === identity);
+      pskCallback: (socket, identity) => {
+        if (identity.endsWith(probeSuffix)) probes.add(socket);
+        const name = probes.has(socket) ? identity.slice(0, -probeSuffix.length) : identity;
+        const secret = this.secrets.find((one) => bootstrapIdentity(options.cluster, one) === name);
         return secret === undefined ? null : Buffer.from(secret);
       },
     });
-    this.tls.on('secureConnection', (socket) => this.greet(socket, null));
+    this.port = new MemberPort(options.self.port, {
+      accepted: (socket) => this.admit(socket),
+      forTls: (socket) => this.tls.emit('connection', socket),
+      forFabric: (socket, fd, head) => {
+        this.strangers.delete(peerName(socket));
+        options.takeStream?.(fd, head);
+      },
+    });
+    this.routes = new Routes(options, {
+      dialProbe: (destination) => this.openTls(destination, probeSuffix),
+      isConnected: (peer) => this.links.has(peer),
+      redial: (peer, failed) => this.move(peer, failed),
+      send: (peer, message) => this.send(peer, message),
+    });
+    this.tls.on('secureConnection', (socket) => {
+      if (!probes.has(socket)) return this.greet(socket, null, null);
+      this.strangers.delete(peerName(socket));
+      this.routes.responder.take(socket);
+    });
     this.tls.on('tlsClientError', (error, socket) => {
       // Whoever just left is counted when its connection closes.
       if (!isTlsError(error)) return;
@@ -109,15 +128,12 @@ export class Bootstrap {
   /** Listens, and dials the members with lower indices. Errors: START_FAILED (address in use or not ours). */
   static async start(options: BootstrapOptions): Promise<Bootstrap> {
     const bootstrap = new Bootstrap(options);
-    const { address, port } = options.self;
-    bootstrap.server = await listenAsMember(address, port, {
-      accepted: (socket) => bootstrap.admit(socket),
-      forTls: (socket) => bootstrap.tls.emit('connection', socket),
-      forFabric: (socket, fd, head) => {
-        bootstrap.strangers.delete(peerName(socket));
-        options.takeStream?.(fd, head);
-      },
-    });
+    try {
+      await bootstrap.port.listen(addressesOf(options.self));
+    } catch (error) {
+      await bootstrap.close();
+      throw error;
+    }
     bootstrap.dialNew();
     bootstrap.visits = setInterval(() => bootstrap.visitExcluded(), bounds.bootstrapRedialMaxMs);
     return bootstrap;
@@ -140,6 +156,11 @@ export class Bootstrap {
     this.secrets = [secret, ...alsoAccepted];
   }
 
+  /** This member's own fallbacks have changed. Errors: START_FAILED. */
+  listenOn(fallbacks: readonly string[]): Promise<void> {
+    return this.port.listen([this.options.self.address, ...fallbacks]);
+  }
+
   /** The fabric's connection to a peer is of no use any more: they meet again, and make a new one. */
   reset(peer: number): void {
     this.standing.delete(peer);
@@ -156,6 +177,7 @@ export class Bootstrap {
     this.links.delete(member.index);
     link?.destroy();
     this.options.onPeerReplaced(member.index);
+    this.routes.setMembers([...this.members.values()]);
   }
 
   /** The membership or an address has changed. The caller has stored it, and the replacements that come with it. */
@@ -180,10 +202,9 @@ export class Bootstrap {
     this.closed = true;
     clearInterval(this.visits);
     for (const { timer } of this.redials.values()) if (timer !== null) clearTimeout(timer);
+    this.routes.close();
     for (const socket of this.open) socket.destroy();
-    await new Promise<void>((resolve) => {
-      this.server!.close(() => resolve());
-    });
+    await this.port.close();
   }
 
   /**
@@ -221,6 +242,7 @@ export class Bootstrap {
   }
 
   private dialNew(): void {
+    if (!this.closed) this.routes.setMembers([...this.members.values()]);
     for (const index of this.members.keys())
       if (index < this.options.self.index && !this.redials.has(index)) this.dial(index);
   }
@@ -230,53 +252,72 @@ export class Bootstrap {
     const member = this.members.get(index);
     if (member === undefined) this.redials.delete(index);
     if (this.closed || member === undefined) return;
+    const state = this.redialOf(index);
+    const chosen = this.routes.pathTo(index);
+    const isPreferred = chosen?.isFallback !== true;
     // A member whose address is being changed listens at the old one until it restarts.
-    const before = this.redialOf(index).tries++ % 2 === 1 ? this.options.lastMet?.get(member) : null;
+    const before = isPreferred && state.tries++ % 2 === 1 ? this.options.lastMet?.get(member) : null;
     const place = { ...member, ...before };
-    const socket = this.connect(place, index);
-    socket.once('secureConnect', () => this.options.lastMet?.set(place));
+    const path = chosen !== null && isPreferred ? { ...chosen, to: place.address } : chosen;
+    const socket = this.connect(place, index, path);
+    state.socket = socket;
+    if (isPreferred) socket.once('secureConnect', () => this.options.lastMet?.set(place));
     socket.once('error', (error: Error) => {
       // Not reached is no news; an alert of the other side is.
       if (!isTlsError(error)) return;
       this.noteRefusal(member.index, 'SECRET_WRONG', messageOf(error));
       this.refuse('SECRET_WRONG', `${messageOf(error)} (from ${member.name} at ${member.address})`);
     });
-    socket.once('close', () => this.redial(member));
+    socket.once('close', () => {
+      if (state.socket !== socket) return;
+      if (state.metAt === null) this.routes.notReached(index);
+      const link = this.links.get(index);
+      // A move has failed, and the earlier connection goes on.
+      if (link !== undefined && link !== socket) link.once('close', () => this.redial(member));
+      else this.redial(member);
+    });
+  }
+
+  private move(index: number, failed: boolean): void {
+    const state = this.redialOf(index);
+    const link = this.links.get(index);
+    if (state.timer !== null) clearTimeout(state.timer);
+    if (state.socket !== link) state.socket?.destroy();
+    if (failed) link?.destroy();
+    Object.assign(state, { socket: null, metAt: null, tries: 0, delayMs: bounds.bootstrapRedialMinMs });
+    this.dial(index);
   }
 
   /** A host that was excluded dials only lower indices, and stops when it reads a hello of the recovered cluster. */
   private visitExcluded(): void {
-    for (const place of this.options.membership?.excluded() ?? []) this.connect(place, null);
+    for (const place of this.options.membership?.excluded() ?? []) this.connect(place, null, null);
+  }
+
+  private openTls(destination: Destination, suffix = ''): TLSSocket {
+    const secret = this.secrets[0]!;
+    const socket = dialTls(destination, secret, bootstrapIdentity(this.options.cluster, secret) + suffix);
+    this.track(socket);
+    return socket;
   }
 
   private connect(
     { address, port }: Pick<BootstrapMember, 'address' | 'port'>,
     expected: number | null,
+    path: Path | null,
   ): TLSSocket {
-    const secret = this.secrets[0]!;
-    const socket = tlsConnect({
-      ...tlsOptions,
-      host: address,
-      port,
-      checkServerIdentity: () => undefined,
-      pskCallback: () => ({
-        psk: Buffer.from(secret),
-        identity: bootstrapIdentity(this.options.cluster, secret),
-      }),
-    });
-    this.track(socket);
+    const socket = this.openTls({ from: path?.from ?? null, to: path?.to ?? address, port });
     socket.setTimeout(bounds.bootstrapHandshakeMs, () => socket.destroy());
     socket.once('secureConnect', () => {
       socket.setTimeout(0);
-      this.greet(socket, expected);
+      this.greet(socket, expected, path);
     });
     return socket;
   }
 
   /** Soon after a connection that lasted; one that breaks as soon as it is made is not made again without end. */
   private redial(member: BootstrapMember): void {
-    if (this.closed) return;
     const state = this.redialOf(member.index);
+    if (this.closed || state.socket?.destroyed === false) return;
     if (state.timer !== null) clearTimeout(state.timer);
     if (state.metAt !== null && performance.now() - state.metAt >= bounds.bootstrapSettledMs)
       state.delayMs = bounds.bootstrapRedialMinMs;
@@ -288,16 +329,22 @@ export class Bootstrap {
   private redialOf(member: number): Redial {
     const known = this.redials.get(member);
     if (known !== undefined) return known;
-    const made: Redial = { timer: null, delayMs: bounds.bootstrapRedialMinMs, metAt: null, tries: 0 };
+    const made: Redial = {
+      timer: null,
+      socket: null,
+      delayMs: bounds.bootstrapRedialMinMs,
+      metAt: null,
+      tries: 0,
+    };
     this.redials.set(member, made);
     return made;
   }
 
   /** Says hello and waits for the other's. `expected`: the index that was dialled; null: whoever came. */
-  private greet(socket: TLSSocket, expected: number | null): void {
+  private greet(socket: TLSSocket, expected: number | null, path: Path | null): void {
     socket.setNoDelay(true);
     socket.setKeepAlive(true, bounds.bootstrapKeepAliveMs);
-    const said = this.hello();
+    const said = this.hello(path);
     socket.write(framed(encodeHello(said, this.options.versions())));
     const deadline = setTimeout(() => socket.destroy(), bounds.bootstrapHandshakeMs);
     socket.once('close', () => clearTimeout(deadline));
@@ -325,7 +372,8 @@ export class Bootstrap {
     while (reader.excess === null && (this.versionOf(peer) ?? 0) >= adoptionProtocol) {
       const message = reader.next();
       if (message === null) return;
-      this.options.onUrgent?.(peer, message);
+      if (message[0] === mailTags.rdmaTest) this.routes.rdma?.onMessage(peer, message);
+      else this.options.onUrgent?.(peer, message);
     }
     this.drop(socket, peer, 'PEER_REFUSED', 'data behind the hello');
   }
@@ -336,7 +384,7 @@ export class Bootstrap {
     return { fabric, nodes: members.map(({ name }) => name).join(' '), ...terms() };
   }
 
-  private hello(): Hello {
+  private hello(path: Path | null): Hello {
     const { self, cluster, fabric, descriptor } = this.options;
     const indices = [...Array(Math.max(...this.members.keys()) + 1).keys()];
     return {
@@ -351,6 +399,7 @@ export class Bootstrap {
       cpu: this.options.cpus?.own ?? null,
       shape: this.options.shapes?.offer() ?? null,
       membership: this.options.membership?.own() ?? null,
+      route: this.routes.offer(path),
       places: indices.map((index) => {
         const { incarnation, address, port } = this.members.get(index) ?? nowhere;
         return { incarnation, address, port };
@@ -404,11 +453,14 @@ export class Bootstrap {
     this.letIn(socket, hello, expected !== null);
     this.speaks.set(hello.node, hello.speaks);
     this.options.cpus?.met(hello.node, hello.cpu ?? null);
+    const route = this.routes.agree(said, hello);
     const stands = kept.length > 0 && sameBytes(kept, hello.standing[self.index]);
-    if (stands) return this.options.onPeerBack(hello.node);
+    const suits = this.routes.isInUse(hello.node, route);
+    this.routes.met(route, said, hello);
+    if (stands && suits) return this.options.onPeerBack(hello.node);
     const connection = nameOf(said, hello);
     this.standing.set(hello.node, connection);
-    this.options.onPeerUp(hello.node, connection, hello.descriptor);
+    this.options.onPeerUp(hello.node, connection, route.descriptor, route);
   }
 
   /** The one that lags adopts the other's membership, and they meet again. A removed member cannot. */
@@ -447,7 +499,7 @@ export class Bootstrap {
         ({ index, incarnation }) =>
           index !== this.options.self.index && (places[index]?.incarnation ?? 0) > incarnation,
       )
-      .map((member) => ({ ...member, ...places[member.index] }));
+      .map((member) => ({ ...member, ...places[member.index], fallbacks: [] }));
   }
 
   /** Whom the peer knows to be replaced is let in here no more either. The two meet again when that is stored. */
@@ -527,11 +579,6 @@ function hangUp(socket: TLSSocket): void {
 /** The same for a connection and for the TLS on it. */
 function peerName(socket: Socket): string {
   return `${socket.remoteAddress}:${socket.remotePort}`;
-}
-
-function isTlsError(error: Error): boolean {
-  const code = errnoOf(error) ?? '';
-  return code.startsWith('ERR_SSL_') || code === 'EPROTO';
 }
 
 /** The connection of the fabric, by both hellos: the same on both sides, and never the same again. */

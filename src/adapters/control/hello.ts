@@ -4,7 +4,7 @@
  * The versions that the sender speaks come first and last. Two members go on in the newest that both speak, so every version reads
  * a hello of the next ones: what is added comes behind what `about` has.
  */
-import { isIPv4 } from 'node:net';
+import { isIP } from 'node:net';
 
 import { pack } from 'msgpackr';
 
@@ -15,9 +15,10 @@ import { isCpuReport } from '../../lib/cpu.js';
 import type { CpuReport } from '../../lib/cpu.js';
 import { common, formats } from '../../lib/formats.js';
 import type { Range } from '../../lib/formats.js';
+import type { Path } from '../../paths/pairs.js';
 import { isMembership } from '../../wire/membership.js';
 import type { Membership } from '../../wire/membership.js';
-import { isCount, unpacked } from '../../wire/unpacked.js';
+import { fieldsOf, isCount, unpacked } from '../../wire/unpacked.js';
 
 export const nonceBytes = 16;
 export const connectionBytes = 8;
@@ -31,6 +32,16 @@ export interface Place {
   readonly incarnation: number;
   readonly address: string;
   readonly port: number;
+}
+
+/** The sender's part in choosing the path and the fabric of a connection. */
+export interface RouteOffer {
+  /** The one that it has dialled; null: it was dialled, or the pair has only its preferred addresses. */
+  readonly path: Path | null;
+  /** With `verbs`: how its memory is reached over `tcp` instead. */
+  readonly tcp: Uint8Array | null;
+  /** As bits: the members with which it does not use RDMA now. */
+  readonly noRdma: number;
 }
 
 export interface Hello {
@@ -53,6 +64,8 @@ export interface Hello {
   readonly shape?: ShapeOffer | null;
   /** Absent or null: it has never changed. */
   readonly membership?: Membership | null;
+  /** Absent before protocol 13. */
+  readonly route?: RouteOffer;
 }
 
 /** A hello that came: `speaks` is the newest version that its sender knows. */
@@ -121,7 +134,8 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
     hello.standing,
     hello.cpu ?? null,
     hello.shape ?? null,
-    ...(hello.membership ? [hello.membership] : []),
+    ...(hello.membership || hello.route ? [hello.membership ?? null] : []),
+    ...(hello.route ? [hello.route] : []),
   ]);
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }
@@ -148,13 +162,13 @@ export function parseHello(
 
 type About = Pick<
   Hello,
-  'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu' | 'shape' | 'membership'
+  'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu' | 'shape' | 'membership' | 'route'
 >;
 
 function parseAbout(body: Uint8Array): About | null {
   const value = listOf(body);
   if (value === null) return null;
-  const [name, descriptor, terms, places, standing, cpu = null, shape, membership] = value;
+  const [name, descriptor, terms, places, standing, cpu = null, shape, membership, route] = value;
   if (typeof name !== 'string' || !isBytes(descriptor, 0, bounds.descriptorMaxBytes)) return null;
   if (!isListOf(terms, isTerm) || !isListOf(places, isPlace)) return null;
   if (!isListOf(standing, (one) => isBytes(one, 0, connectionBytes))) return null;
@@ -164,6 +178,7 @@ function parseAbout(body: Uint8Array): About | null {
     cpu,
     ...(isShapeOffer(shape) && { shape }),
     ...(isMembership(membership) && { membership }),
+    ...(isRouteOffer(route) && { route }),
     descriptor: descriptor.slice(),
     terms: Object.fromEntries(terms),
     places: places.map(([incarnation, address, port]) => ({ incarnation, address, port })),
@@ -189,9 +204,18 @@ function isTerm(value: unknown): value is [string, string] {
 function isPlace(value: unknown): value is [incarnation: number, address: string, port: number] {
   if (!Array.isArray(value) || value.length !== 3) return false;
   const [incarnation, address, port] = value as unknown[];
-  return (
-    isCount(incarnation) && typeof address === 'string' && isIPv4(address) && isCount(port) && port < 65536
-  );
+  return isCount(incarnation) && isAddress(address) && isCount(port) && port < 65536;
+}
+
+function isAddress(value: unknown): value is string {
+  return typeof value === 'string' && isIP(value) !== 0;
+}
+
+function isRouteOffer(value: unknown): value is RouteOffer {
+  const { path, tcp, noRdma } = fieldsOf<RouteOffer>(value);
+  const { from, to, isFallback } = fieldsOf<Path>(path);
+  const hasPath = path === null || (isAddress(from) && isAddress(to) && typeof isFallback === 'boolean');
+  return hasPath && (tcp === null || isBytes(tcp, 1, bounds.descriptorMaxBytes)) && isCount(noRdma);
 }
 
 function isBytes(value: unknown, least: number, most: number): value is Uint8Array {

@@ -131,6 +131,10 @@ export const adminRequests = {
     params: z.object({
       node: z.string().describe('The member.'),
       address: z.string().describe("The new host's address."),
+      fallbacks: z
+        .array(z.string())
+        .optional()
+        .describe('Its further addresses. Absent: those of the old host if the address stays, else none.'),
       port: z.number().optional().describe('Its port. Absent: unchanged.'),
       incarnation: z.number().describe('Higher than that of the old host.'),
       ssh: z.string().nullable().default(null).describe('Its ssh destination. `null`: unchanged.'),
@@ -300,7 +304,7 @@ export const adminRequests = {
     result: returns<unknown>('as `falcon config show --effective`'),
   },
   'reload-peers': {
-    description: "Read the secret and the other members' addresses from the cluster directory again.",
+    description: "Read the secret and the members' addresses from the cluster directory again.",
     params: none,
     result: done,
   },

@@ -10,6 +10,7 @@ import type { ReleaseMode } from '../../lib/release-mode.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 import type { BackupsStatus } from '../config/backups.js';
 import type { ShapeStatus } from '../directory/vm-shape.js';
+import type { PathStatus } from '../../paths/pairs.js';
 
 export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost' | 'adopted';
 
@@ -17,6 +18,8 @@ export interface PeerStatus {
   readonly name: string;
   /** Of the host that has its place now. */
   readonly address: string;
+  /** The preferred one first. Older releases omit it. */
+  readonly paths?: readonly PathStatus[];
   readonly connected: boolean;
   /** How long it has been silent; members say something all the time. null: it was not heard since this replica's start. */
   readonly silentMs: number | null;

@@ -6,7 +6,7 @@ import {
   bridgePort,
   file,
   integer,
-  ipv4Address,
+  ipAddress,
   list,
   lowerCaseName,
   milliseconds,
@@ -39,7 +39,17 @@ export const rdmaSchema = z.strictObject({
 
 export const nodeSchema = z.strictObject({
   name: lowerCaseName.describe("The member's name."),
-  address: ipv4Address.describe('The IPv4 address at which other members reach it.'),
+  address: ipAddress.describe('The IPv4 or IPv6 address at which other members prefer to reach it.'),
+  fallbacks: list(ipAddress, { min: 0, max: bounds.fallbacksMax })
+    .optional()
+    .describe(
+      'Its addresses on further [paths](../operating/paths.md), in the order of preference. Absent: none.',
+    ),
+  fallbackMbit: integer({ min: 1, max: 1_000_000 })
+    .optional()
+    .describe(
+      "The most that it sends to a member over a fallback, in Mbit/s. Absent: half of the NIC's speed.",
+    ),
   port: tcpPort.default(7400).describe('The TCP port at which other members reach it.'),
   incarnation: integer({ min: 1, max: 2 ** 31 - 1 })
     .default(1)
@@ -48,10 +58,7 @@ export const nodeSchema = z.strictObject({
     .nullable()
     .default(null)
     .describe("The network namespace that stands in for this host on the operator's machine."),
-  vm: z
-    .boolean()
-    .default(true)
-    .describe('`false`: a witness, which votes and stores the log but runs no guest.'),
+  vm: z.boolean().default(true).describe('`false`: a witness, which votes but runs no guest.'),
   priority: integer({ min: 0, max: 255 })
     .optional()
     .describe(

@@ -3,10 +3,10 @@ import type { ClusterConfig } from './config.js';
 import { isRecord } from '../schema.js';
 import { timeoutNames, timeoutOf } from './timeouts.js';
 
-export const reaches = ['now', 'log', 'restart', 'together', 'command'] as const;
+export const reaches = ['now', 'live', 'log', 'restart', 'together', 'command'] as const;
 
 /**
- * now: nothing that runs reads it. log: all members take it over together, as the log tells them. restart: a replica reads it when it starts, whatever the others have. together: votes, leases and
+ * now: nothing that runs reads it. live: running replicas read it when they are told to. log: all members take it over together, as the log tells them. restart: a replica reads it when it starts, whatever the others have. together: votes, leases and
  * copies rest on it, so all members have the same, always. command: it goes through the log or to all members by a command of its own.
  */
 export type Reach = (typeof reaches)[number];
@@ -29,10 +29,11 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^nodes\[\d+\]\.(name|vm)$/, 'command', 'members stay who they are'],
   [/^nodes\[\d+\]\.(incarnation|netns)$/, 'command', 'falcon member replace moves a member'],
   [/^nodes\[\d+\]\.(address|port)$/, 'restart', atStart],
+  [/^nodes\[\d+\]\.fallbacks$/, 'live', 'the replicas take it while they run'],
   [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger, and falcon disk add adds one'],
   [/^(vmName|nodes\[\d+\]\.ssh)$/, 'now', ''],
   [/^vm\.(port|name)$/, 'now', ''],
-  [/^nodes\[\d+\]\.(rdma|disks|bridges|priority)$/, 'restart', atStart],
+  [/^nodes\[\d+\]\.(rdma|disks|bridges|priority|fallbackMbit)$/, 'restart', atStart],
   [/^(poll|verbs|lan|metrics|placement)$/, 'restart', atStart],
   [/^log\.(memoryBytes|segmentBytes|retainBytes)$/, 'restart', atStart],
   [/^guard\./, 'restart', atStart],
@@ -73,6 +74,7 @@ function onlyAddsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConf
 function comparable(config: ClusterConfig): ClusterConfig {
   return {
     ...config,
+    nodes: config.nodes.map((node) => ({ ...node, fallbacks: node.fallbacks ?? [] })),
     membership: config.membership && { ...config.membership, former: [] },
     timeouts: Object.fromEntries(timeoutNames.map((name) => [name, timeoutOf(config, name)])),
   };

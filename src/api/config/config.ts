@@ -8,6 +8,7 @@
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
+import { addressesOf, pathsBetween } from '../../paths/pairs.js';
 import {
   logSchema,
   nodeSchema,
@@ -198,8 +199,22 @@ function checkNodes({ nodes, membership }: ClusterConfig): void {
   }
   unique(nodes, 'nodes', 'name', (node) => node.name);
   unique(nodes, 'nodes', 'address', (node) => `${node.address}:${node.port}`);
+  checkPaths(nodes);
   unique(nodes, 'nodes', 'netns', (node) => node.netns);
   if (!nodes.some((node) => node.vm)) invalid('nodes', 'must have at least one node with "vm": true');
+}
+
+function checkPaths(nodes: readonly NodeConfig[]): void {
+  for (const [i, node] of nodes.entries()) {
+    for (const [k, address] of (node.fallbacks ?? []).entries()) {
+      const users = nodes.filter(({ port }) => port === node.port).flatMap(addressesOf);
+      if (users.filter((one) => one === address).length > 1)
+        invalid(`nodes[${i}].fallbacks[${k}]`, 'is used twice with this port', address);
+    }
+    const apart = nodes.findIndex((other) => pathsBetween(node, other).length === 0);
+    if (apart >= 0)
+      invalid(`nodes[${i}].address`, `has no IP version in common with nodes[${apart}]`, node.address);
+  }
 }
 
 /** Output can only be held where it waits for a backup, and where there can be one. */
@@ -251,8 +266,8 @@ function checkTaps(config: ClusterConfig): void {
   }
   const hosts = new Map<string, number>();
   for (const [i, node] of config.nodes.entries()) {
-    if (config.vm.address === node.address)
-      invalid('vm.address', `is the address of nodes[${i}]`, node.address);
+    if (addressesOf(node).includes(config.vm.address))
+      invalid('vm.address', `is the address of nodes[${i}]`, config.vm.address);
     if (!node.vm) continue;
     const host = node.netns ?? node.address;
     const other = hosts.get(host);

@@ -50,8 +50,12 @@ export function membershipOf(config: Seated): Membership {
 
 /** Where a host keeps its disks is of no concern to the others. */
 export function describeMember(node: NodeConfig): Pick<Member, 'name' | 'witness' | 'host'> {
-  const { name, vm, address, port, netns, rdma, ssh, bridges } = node;
-  return { name, witness: !vm, host: { address, port, netns, rdma, ssh, bridges } };
+  const { name, vm, address, fallbacks, port, netns, rdma, ssh, bridges } = node;
+  return {
+    name,
+    witness: !vm,
+    host: { address, port, netns, rdma, ssh, bridges, ...(fallbacks && { fallbacks }) },
+  };
 }
 
 /** Returns `config` itself unless `membership` is newer. Nodes that stay keep their settings. Errors: CONFIG_INVALID. */
@@ -76,9 +80,9 @@ type Unchecked = Readonly<Record<string, unknown>>;
 function nodeOf(config: ClusterConfig, { name, incarnation, witness, host }: Member): Unchecked {
   const known = config.nodes.find((node) => node.name === name);
   if (known !== undefined && known.incarnation >= incarnation) return known;
-  const { address, port, netns, rdma, ssh } = host;
+  const { address, fallbacks, port, netns, rdma, ssh } = host;
   const bridges = fitted(config, host['bridges']);
-  return { ...known, name, incarnation, vm: !witness, address, port, netns, rdma, ssh, bridges };
+  return { ...known, name, incarnation, vm: !witness, address, fallbacks, port, netns, rdma, ssh, bridges };
 }
 
 /** A member that was away may not know yet that the VM's NICs have changed. It learns that next. */
@@ -94,7 +98,7 @@ function succeeds(node: Unchecked, { name, address, port }: FormerNode): boolean
 
 /** With enough of a node to stop its replica. */
 export function formerNodes({ nodes, membership }: Seated): NodeConfig[] {
-  return (membership?.former ?? []).map((former) => ({ ...nodes[0]!, ...former }));
+  return (membership?.former ?? []).map((former) => ({ ...nodes[0]!, fallbacks: undefined, ...former }));
 }
 
 /** Whether `later` has a newer membership than `config`, without this node. */

@@ -235,6 +235,8 @@ export interface NewPlace {
   /** As before, if it is not said. */
   readonly port?: number;
   readonly incarnation: number;
+  /** Absent: those of the old host if the address stays, else none. */
+  readonly fallbacks?: readonly string[] | undefined;
   /** null: it is reached as before. */
   readonly ssh: string | null;
 }
@@ -249,7 +251,8 @@ export function replacedConfig(config: ClusterConfig, name: string, place: NewPl
   const same = before.incarnation === incarnation && before.address === address;
   if (incarnation <= before.incarnation && !same)
     throw new FalconError('MEMBER_REFUSED', `${name} is incarnation ${before.incarnation} already`);
-  const now = { ...before, address, port, incarnation, ssh: ssh ?? before.ssh };
+  const fallbacks = place.fallbacks ?? (address === before.address ? before.fallbacks : undefined);
+  const now = { ...before, address, fallbacks, port, incarnation, ssh: ssh ?? before.ssh };
   return parseConfig({ ...config, nodes: config.nodes.map((node) => (node === before ? now : node)) });
 }
 

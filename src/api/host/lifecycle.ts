@@ -202,7 +202,7 @@ export function usesNamespaces(config: ClusterConfig): boolean {
  */
 export async function runHostScript(
   root: string,
-  verb: 'up' | 'down' | 'rewire' | 'add' | 'remove',
+  verb: 'up' | 'down' | 'addresses' | 'rewire' | 'add' | 'remove',
   directory: string,
   ...nodes: readonly string[]
 ): Promise<void> {

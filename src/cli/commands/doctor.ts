@@ -9,6 +9,7 @@ import { CpuFindings } from '../../operations/check/cpu-findings.js';
 import { compareHosts, findingsOf } from '../../operations/check/host-findings.js';
 import type { Finding } from '../../operations/check/host-findings.js';
 import { portFindings } from '../../operations/port-findings.js';
+import { pathFindings } from '../../operations/check/path-findings.js';
 import { rdmaFindings } from '../../operations/check/rdma-findings.js';
 import { readinessFindings } from '../../operations/check/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';
@@ -21,7 +22,7 @@ export const doctor: Command = {
   about:
     'Checks this host, or all hosts of a cluster: kernel, privileges, CPU, memory, the disk of DIR (it\n' +
     'briefly writes a small file there), clocks, bridges, firewall and RDMA. Each host connects to the port\n' +
-    'of every other member. DIR is a cluster directory, or the place for one. Without DIR it checks this host\n' +
+    'of every other member, over each path. DIR is a cluster directory, or the place for one. Without DIR it checks this host\n' +
     'for any cluster. The exit code is 1 if a host cannot run a replica.',
   place: hostedClusters,
   options: {
@@ -38,7 +39,11 @@ export const doctor: Command = {
     if (cluster !== null)
       findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
     if (cluster !== null)
-      findings.push(...(await rdmaFindings(cluster)), ...readinessFindings(await fetchAll(cluster)));
+      findings.push(
+        ...pathFindings(cluster.config),
+        ...(await rdmaFindings(cluster)),
+        ...readinessFindings(await fetchAll(cluster)),
+      );
     if (options.flag('json')) output.out(JSON.stringify(findings));
     else for (const line of findingLines(findings)) output.out(line);
     return exitOf(findings);
@@ -80,6 +85,7 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
       cluster.host,
       cluster.config.nodes.filter(({ name }) => names.includes(name)),
     )),
+    ...pathFindings(cluster.config, known),
     ...(await rdmaFindings(cluster, names)),
     ...readinessFindings(await fetchAll(cluster)),
   );

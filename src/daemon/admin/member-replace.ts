@@ -25,12 +25,12 @@ export async function replaceMember(
   params: AdminParams<'member'>,
 ): Promise<AdminResult<'member'>> {
   const { running, engine } = ports;
-  const { node: name, address, port, incarnation, ssh, alsoTells } = params;
+  const { node: name, address, fallbacks, port, incarnation, ssh, alsoTells } = params;
   if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
   // What the lost one has said counts until then.
   if (engine.safety.state.next !== null)
     throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
-  const place = { address, incarnation, ssh };
+  const place = { address, incarnation, ssh, ...(fallbacks && { fallbacks }) };
   const nodes = nodesById(
     replacedConfig(running.current, name, port === undefined ? place : { ...place, port }),
   );

@@ -30,6 +30,7 @@ import type { Takeover } from '../../engine/members/takeover-clock.js';
 import type { GuestState } from '../../guest/state.js';
 import type { Vcpu } from '../../lib/cpu.js';
 import { tenths } from '../../lib/units.js';
+import type { PathStatus } from '../../paths/pairs.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import type { DiskNote, DiskNotes } from '../../ports/disk-notes.js';
 import type { GuestRunner } from '../../ports/guest.js';
@@ -60,6 +61,7 @@ export interface StatusSources {
   readonly refusals: ReadonlyMap<number, Refusal>;
   /** As they are now: hosts may have been replaced. */
   readonly members: readonly BootstrapMember[];
+  readonly pathsTo: (peer: number) => readonly PathStatus[];
   readonly schedule: ScheduleStatus | null;
 }
 
@@ -344,7 +346,7 @@ export function syncRecord(record: TransferRecord, name: (index: number) => stri
 }
 
 function peerStatus(
-  { cluster, engine, refusals, members }: StatusSources,
+  { cluster, engine, refusals, members, pathsTo }: StatusSources,
   name: string,
   index: number,
   ackedOp: number | null,
@@ -356,6 +358,7 @@ function peerStatus(
   return {
     name,
     address: members.find((member) => member.index === index)?.address ?? '',
+    paths: pathsTo(index),
     silentMs: heardAt === null ? null : Math.round(now - heardAt),
     connected: engine.peers.reaches(index),
     state: engine.peerState(index),

@@ -105,10 +105,10 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
     fabricAddress: node.address,
     fabricPort: node.port,
     fabricEncrypts: config.tcp.encrypt,
-    // At a node's first start, a missing device is more likely a wrong name than a late driver.
+    // At a node's first start, a missing device is more likely a wrong name than a late driver. A witness needs none.
     verbs:
       config.fabric === 'verbs'
-        ? verbsOptions(config.verbs, node, { waitsForDevice: start.promisedView > 0 })
+        ? verbsOptions(config.verbs, node, { waitsForDevice: start.promisedView > 0 || !node.vm })
         : null,
     shmDirectory: shmDirectory(config.cluster),
     shmName: node.name,

@@ -56,7 +56,7 @@ export class Members {
   async replaced(member: BootstrapMember): Promise<void> {
     const known = this.places.find(({ index }) => index === member.index);
     if (known === undefined || member.incarnation <= known.incarnation) return;
-    if (known === this.self) {
+    if (known.index === this.self.index) {
       // Not stored: after a restart this host would pass for its successor.
       const error = new FalconError('MEMBER_REPLACED', `${known.name} is at ${member.address} now`);
       this.ports.end(error);
@@ -79,18 +79,27 @@ export class Members {
     });
   }
 
-  /** Takes the other members' addresses from `config`. Its own changes with a restart. */
+  /** After a change of the running configuration. */
+  follow(): void {
+    this.refresh();
+    this.ports.bootstrap()?.setMembers(this.places);
+  }
+
+  /** Takes the members' addresses from `config`. Its own preferred one changes with a restart. Errors: START_FAILED. */
   async readdress({ nodes }: ClusterConfig): Promise<void> {
     const moved = (node: NodeConfig): NodeConfig => {
       const there = nodes.find(
         ({ name, incarnation }) => name === node.name && incarnation === node.incarnation,
       );
-      if (there === undefined || node.name === this.self.name) return node;
-      return { ...node, address: there.address, port: there.port };
+      if (there === undefined) return node;
+      const { address, port } = node.name === this.self.name ? node : there;
+      const fallbacks = there.fallbacks?.filter((one) => one !== address);
+      return { ...node, address, port, fallbacks };
     };
+    const own = this.ports.running.current.nodes.find(({ name }) => name === this.self.name);
+    await this.ports.bootstrap()?.listenOn((own && moved(own).fallbacks) ?? []);
     await this.ports.running.follow((config) => ({ ...config, nodes: config.nodes.map(moved) }));
-    this.refresh();
-    this.ports.bootstrap()?.setMembers(this.places);
+    this.follow();
   }
 
   /** Errors: CONFIG_INVALID, those of the file system. */
@@ -102,7 +111,7 @@ export class Members {
     const { nodes } = change(running.current);
     for (const node of nodes) {
       const known = this.places.find(({ name }) => name === node.name);
-      if (known !== undefined && known !== this.self && known.incarnation < node.incarnation)
+      if (known !== undefined && known.index !== this.self.index && known.incarnation < node.incarnation)
         await memory.learn(node.name, node);
     }
     await memory.keepMembership(membership);
@@ -113,8 +122,7 @@ export class Members {
         `falcon.json is not updated, and the stored membership overrides it: ${messageOf(error)}`,
       );
     }
-    this.refresh();
-    this.ports.bootstrap()?.setMembers(this.places);
+    this.follow();
   }
 
   /** A peer has `theirs`. If the VM was recovered without this host, it must not serve a second instance, now or after a restart. */
@@ -138,7 +146,10 @@ export class Members {
     this.places = nodesById(running.current).flatMap((node, id) => {
       if (node === undefined) return [];
       this.names[id] = node.name;
-      return id === this.self.index ? this.self : memory.newest(node.name, placeOf(node, id));
+      if (id === this.self.index) return { ...this.self, fallbacks: node.fallbacks };
+      const newest = memory.newest(node.name, placeOf(node, id));
+      // The fallbacks of a new host come with the cluster record.
+      return newest.incarnation === node.incarnation ? newest : { ...newest, fallbacks: [] };
     });
   }
 }
@@ -154,6 +165,9 @@ export function withCurrentMembers(started: Cluster, running: RunningConfig): Cl
   };
 }
 
-function placeOf({ name, address, port, incarnation }: NodeConfig, index: number): BootstrapMember {
-  return { index, name, address, port, incarnation };
+function placeOf(
+  { name, address, fallbacks, port, incarnation, vm }: NodeConfig,
+  index: number,
+): BootstrapMember {
+  return { index, name, address, fallbacks, port, incarnation, isWitness: !vm };
 }

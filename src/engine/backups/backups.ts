@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
-import { noGuest, pathsProtocol, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { noGuest, bypassProtocol, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -173,7 +173,9 @@ export class Backups {
 
   /** After a failover, a backup of an older release would repeat the datagrams that it has not found in the log. */
   private logInputFor(hosts: readonly RankedMember[]): void {
-    const required = hosts.some(({ node, report }) => report !== null && this.ports.speaks(node) < pathsProtocol);
+    const required = hosts.some(
+      ({ node, report }) => report !== null && this.ports.speaks(node) < bypassProtocol,
+    );
     if (required !== this.logRequired) this.ports.plane.requireLoggedInput(required);
     this.logRequired = required;
   }

@@ -82,7 +82,7 @@ export class Connections {
   /** One over which what is wanted comes no more is made anew. */
   renew(peer: NodeId, code: PeerTrouble['code'], why: string): void {
     this.drop(peer, code, why);
-    this.ports.reconnect(peer, why);
+    this.ports.reconnect(peer, why, code === 'FABRIC_DOWN');
   }
 
   /** The data plane has lost the connection, or cannot feed the peer over it any more. */
@@ -91,7 +91,7 @@ export class Connections {
     if (event.type === 'stream-broken') {
       this.ports.log('warn', `${code}: connection dropped`, { peer, why });
       this.lose(peer, code, why);
-      return this.ports.reconnect(peer, why);
+      return this.ports.reconnect(peer, why, code === 'FABRIC_DOWN' || code === 'FABRIC_CONNECT');
     }
     this.ports.log('error', `${code}: the peer cannot be fed any more`, { peer, why });
     const now = this.ports.clock.now();
@@ -126,6 +126,6 @@ export class Connections {
     this.peers.silence(peer, { code: 'FABRIC_DOWN', detail, at: now });
     this.ports.withoutGuest(peer);
     // If it speaks again, it goes on where it was; but if they meet again first, they begin anew.
-    this.ports.reconnect(peer, detail);
+    this.ports.reconnect(peer, detail, false);
   }
 }

@@ -232,6 +232,7 @@ function rdma({ rdmaPorts }: HostFacts, config: ClusterConfig | null, node: Node
   );
   const all = found.join(', ') || 'no port that is up';
   if (config?.fabric !== 'verbs') return ['good', all];
+  if (node?.vm === false && rdmaPorts.length === 0) return notNeeded;
   const { device = null, port = 1 } = node?.rdma ?? {};
   const own = rdmaPorts.filter((one) => device === null || (one.device === device && one.port === port));
   const wanted = device === null ? '' : `; nodes[].rdma wants ${device}/${port}`;

@@ -32,12 +32,20 @@ export async function rdmaFindings(
 ): Promise<Finding[]> {
   if (cluster.config.fabric !== 'verbs') return [];
   const opened = await Promise.all(nodes.map((name) => open(name, cluster.host(name))));
-  const findings = opened.map(({ finding }) => finding);
+  // A witness uses tcp where it has no RDMA.
+  const isWitness = (name: string): boolean =>
+    cluster.config.nodes.some((node) => node.name === name && !node.vm);
+  const excused = (finding: Finding, ...names: string[]): Finding =>
+    finding.state === 'bad' && names.some(isWitness)
+      ? { ...finding, state: 'good', found: `the witness uses tcp: ${finding.found}`, remedy: '' }
+      : finding;
+  const findings = opened.map(({ finding }, i) => excused(finding, nodes[i]!));
   const ends = opened.flatMap(({ end }) => end ?? []);
   const usable = ends.filter(({ link }) => link.down === '');
   // One at a time: all peers write to the same bytes of a probe.
   for (const [i, one] of usable.entries())
-    for (const other of usable.slice(i + 1)) findings.push(await testPair(one, other));
+    for (const other of usable.slice(i + 1))
+      findings.push(excused(await testPair(one, other), one.name, other.name));
   // A probe that cannot be reached ends with its session.
   await Promise.allSettled(ends.map(({ host }) => host.probeRdma({ step: 'close' })));
   return findings;

@@ -230,11 +230,18 @@ function onMachines(guest: object, kvm: boolean, spec: ClusterSpec, id: string):
   };
 }
 
-function describeNode({ namespaces }: ClusterSpec, id: string, number: number): object {
+function describeNode({ namespaces, fabric }: ClusterSpec, id: string, number: number): object {
   const name = `h${number}`;
-  return !namespaces
-    ? { name, address: '127.0.0.1', port: localPortBase + number }
-    : { name, address: `10.77.0.${number}`, port: localPortBase, netns: `falcon-${id}-${name}` };
+  if (!namespaces) return { name, address: '127.0.0.1', port: localPortBase + number };
+  // On the VM's LAN. Shared memory needs no second path.
+  const fallbacks = (fabric ?? 'shm') === 'shm' ? undefined : [`10.77.254.${number}`];
+  return {
+    name,
+    address: `10.77.0.${number}`,
+    fallbacks,
+    port: localPortBase,
+    netns: `falcon-${id}-${name}`,
+  };
 }
 
 /** Errors: CLUSTER_EXISTS, USAGE. */

@@ -1,20 +1,22 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
-import type { NodeConfig } from '../../api/config/config.js';
-import { lowerCaseName } from '../../api/fields.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import { ipAddress, lowerCaseName } from '../../api/fields.js';
 import { surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
+import { pathsProtocol } from '../../paths/pairs.js';
 import type { Output } from '../output.js';
 
 /** A node of the configuration. */
 export interface Machine {
   readonly name: string;
   readonly address: string;
+  readonly fallbacks?: readonly string[];
   readonly port: number;
   readonly ssh: string;
   readonly bridges: readonly string[];
@@ -25,7 +27,7 @@ export interface Machine {
 export interface MachinesSpec {
   /** A machine for each replica, as `HOST[=ADDRESS]`; empty: all replicas run on this one. */
   readonly machines: readonly string[];
-  /** Further machines, which vote and store the log but run no guest. */
+  /** Further machines, which vote but run no guest. */
   readonly witnesses?: readonly string[];
   /** The machines' bridges, one for each NIC. */
   readonly bridges: readonly string[];
@@ -67,9 +69,11 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   let port = firstPort;
   while (taken.has(port)) port++;
   const names = nodeNamesOf(wanted);
+  const allKnowPaths = surveyed.every(knowsPaths);
   const machines = surveyed.map((one, i): Machine => ({
     name: names[i]!,
     address: addressOf(one),
+    ...(allKnowPaths && fallbackOf(one, addressOf(one), surveyed)),
     port,
     ssh: one.ssh,
     bridges: i < given.length ? bridges : [],
@@ -103,11 +107,13 @@ function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: r
  * CLUSTER_EXISTS if it has a part of the cluster already.
  */
 export async function findReplacement(
-  cluster: string,
+  { cluster, nodes }: ClusterConfig,
   { port, bridges, ssh: sshBefore, address: addressBefore }: NodeConfig,
   host: string,
-): Promise<{ readonly ssh: string; readonly address: string; readonly port: number }> {
+): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks' | 'port'>> {
   const found = await survey(host);
+  // A cluster without any may have members of a release that knows none.
+  const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
   const { ssh, survey: there } = found;
   checkBridges(found, bridges);
   if (there.clusters.includes(cluster))
@@ -119,14 +125,41 @@ export async function findReplacement(
   while (there.ports.includes(free)) free++;
   // The address at which ssh reaches a reinstalled host need not be on the replication network.
   const address = ssh === sshBefore ? (found.address ?? addressBefore) : addressOf(found);
-  return { ssh, address, port: free };
+  return { ssh, address, port: free, ...(hasFallbacks && knowsPaths(found) && fallbackOf(found, address)) };
+}
+
+function knowsPaths({ survey: { formats } }: Surveyed): boolean {
+  return formats.protocol.newest >= pathsProtocol;
+}
+
+/** A name of the machine on which this runs often means this one alone. */
+function isReachable(address: string | null): address is string {
+  return (
+    address !== null &&
+    !address.startsWith('127.') &&
+    address !== '::1' &&
+    ipAddress.safeParse(address).success
+  );
+}
+
+/** The address that ssh has reached, if it is a second one. Hosts behind one forwarder may all report the same. */
+function fallbackOf(
+  one: Surveyed,
+  address: string,
+  all: readonly Surveyed[] = [],
+): Pick<Machine, 'fallbacks'> {
+  const reached = one.survey.address;
+  const isShared = all.some(
+    (other) => other !== one && [other.address, other.survey.address].includes(reached),
+  );
+  const isSecond = isReachable(reached) && !isShared && reached !== ipAddress.safeParse(address).data;
+  return isSecond ? { fallbacks: [reached] } : {};
 }
 
 function addressOf({ ssh, address, survey: { address: reached } }: Surveyed): string {
   const found = address ?? reached;
-  // A name of the machine on which this runs often means this one alone.
-  if (found === null || found.startsWith('127.') || found.includes(':'))
-    throw new FalconError('USAGE', `at which IPv4 address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`);
+  if (found === null || found.startsWith('127.') || (address === null && !isReachable(found)))
+    throw new FalconError('USAGE', `at which IP address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`);
   return found;
 }
 

@@ -127,7 +127,11 @@ function firstImage(file: string): string {
   return resolve(file.endsWith(manifestSuffix) ? file.slice(0, -manifestSuffix.length) : file);
 }
 
-function restoredBackups(saved: string | undefined, spec: ClusterSpec, holdsOutput: boolean): string | undefined {
+function restoredBackups(
+  saved: string | undefined,
+  spec: ClusterSpec,
+  holdsOutput: boolean,
+): string | undefined {
   if (!holdsOutput) return saved === 'passive' ? 'auto' : saved;
   return saved === 'auto' && (spec.witnesses ?? []).length > 0 ? 'passive' : saved;
 }

@@ -1,5 +1,5 @@
 /** Applying an edited falcon.json, and a new secret, to all hosts. */
-import { lastGoodConfig, loadConfig, writeConfig } from '../../api/directory/cluster.js';
+import { lastGoodConfig, loadConfig, nodeNamed, writeConfig } from '../../api/directory/cluster.js';
 import { configWarnings } from '../../api/directory/config-warnings.js';
 import { newSecret, writeSecret } from '../../api/directory/secret.js';
 import { changesOf } from '../../api/config/config-changes.js';
@@ -7,13 +7,16 @@ import type { Change } from '../../api/config/config-changes.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
+import { runHostScript, usesNamespaces } from '../../api/host/lifecycle.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { repositoryRoot } from '../../lib/root.js';
+import { isSamePath, pathsBetween } from '../../paths/pairs.js';
 import { blockedText, portFindings } from '../port-findings.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
-import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
+import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { restartReplicas } from './restart.js';
 import { reloadPeers, requireRotatable, spreadSecret, surveySecrets } from './secret.js';
 import { pinSlots } from '../hardware/shape-sync.js';
@@ -78,9 +81,13 @@ export async function reloadConfig(
   }
   const moves = changes.some(({ path }) => placePath.test(path));
   if (moves) await requireNewPlaces(cluster, earlier, secrets.older);
+  const reroutes = changes.some(({ path }) => path.endsWith('.fallbacks'));
+  if (reroutes) await requirePaths(cluster, secrets.older, moves);
   if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
   await tellHosts(cluster, wanted);
-  if (moves) await reloadPeers(cluster);
+  if (reroutes && anyRuns && usesNamespaces(wanted))
+    await runHostScript(repositoryRoot, 'addresses', cluster.directory);
+  if (moves || reroutes) await reloadPeers(cluster);
   if (renews) await renewSecret(cluster);
   if (rotates) await spreadSecret(cluster);
   output.out(`changed: ${changes.map(({ path }) => path).join(', ')}`);
@@ -136,6 +143,24 @@ async function requireNewPlaces(
     ),
   );
   if (blocked !== null) throw new FalconError('CHANGE_REFUSED', `nothing was changed: ${blocked}`);
+}
+
+/** A new path is not tested, since it may be meant for a network that is down now. Errors: CHANGE_REFUSED. */
+async function requirePaths(cluster: OpenCluster, older: readonly string[], moves: boolean): Promise<void> {
+  const { config } = cluster;
+  const refuse = (why: string): never => {
+    throw new FalconError('CHANGE_REFUSED', why);
+  };
+  if (older.length > 0) refuse(`upgrade and restart ${older.join(', ')} before you change a fallback`);
+  if (moves) return;
+  for (const { node, peers } of answered(await fetchAll(cluster))) {
+    for (const { name, paths = [] } of peers) {
+      const working = paths.filter(({ state }) => state === 'active' || state === 'standby');
+      const kept = pathsBetween(nodeNamed(config, node), nodeNamed(config, name));
+      if (working.length > 0 && !working.some((path) => kept.some((one) => isSamePath(one, path))))
+        refuse(`nothing was changed: it removes the last working path between ${node} and ${name}`);
+    }
+  }
 }
 
 async function restartAtOnce(cluster: OpenCluster, nodes: readonly string[], output: Output): Promise<void> {

@@ -107,7 +107,7 @@ async function newNode(
   const where =
     host === null
       ? localPlace(known, model, name)
-      : await findReplacement(known.cluster, { ...model, ...common }, host);
+      : await findReplacement(known, { ...model, ...common }, host);
   const made = parse(nodeSchema, { ...common, ...where }, 'node');
   if (made.ssh !== null) await requireRelease(made.ssh);
   if (made.ssh !== null && made.vm && known.vm.kind === 'qemu')
@@ -139,7 +139,13 @@ function localPlace({ nodes, cluster }: ClusterConfig, model: NodeConfig, name: 
   if (model.netns !== null) {
     const network = model.address.replace(/\d+$/, '');
     const last = firstNumber(1, (number) => !nodes.some(({ address }) => address === `${network}${number}`));
-    return { address: `${network}${last}`, port: model.port, netns: `falcon-${cluster.slice(-8)}-${name}` };
+    const fallbacks = model.fallbacks?.map((one) => one.replace(/\d+$/, String(last)));
+    return {
+      address: `${network}${last}`,
+      fallbacks,
+      port: model.port,
+      netns: `falcon-${cluster.slice(-8)}-${name}`,
+    };
   }
   if (nodes.some(({ address }) => address !== model.address))
     throw new FalconError('USAGE', 'the members are on several machines: set nodes[].ssh, then pass --host');

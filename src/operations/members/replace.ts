@@ -53,7 +53,7 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const known = await learnConfig(place, primary.node, output);
   const before = nodeNamed(known, name);
   const host = params.host ?? before.ssh;
-  const machine = host === null ? null : await findReplacement(known.cluster, before, host);
+  const machine = host === null ? null : await findReplacement(known, before, host);
   if (machine !== null && before.vm && known.vm.kind === 'qemu')
     await requireCpu(cpuHostAt(machine.ssh), known.vm, primary.cpu ?? null);
   const address = params.address ?? machine?.address ?? before.address;
@@ -63,7 +63,13 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
       `${name} is a network namespace of this machine: its address cannot change`,
     );
   const port = machine?.port ?? before.port;
-  const now = { address, port, incarnation: before.incarnation + 1, ssh: machine?.ssh ?? null };
+  // Those of another host must not stay, even if its address does.
+  const isOther = machine !== null && machine.ssh !== before.ssh && before.fallbacks !== undefined;
+  const fallbacks = machine?.fallbacks?.filter((one) => one !== address) ?? (isOther ? [] : undefined);
+  const now = {
+    ...{ address, port, incarnation: before.incarnation + 1, ssh: machine?.ssh ?? null },
+    ...(fallbacks && { fallbacks: [...fallbacks] }),
+  };
   const config = replacedConfig(known, name, now);
   const ended = moves && (await endFirst(place, name, output));
   let survivors: Survivors;

@@ -14,6 +14,7 @@ import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
+import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
 import { faultsText } from './survival.js';
@@ -28,6 +29,8 @@ export interface Health {
   readonly backups?: string;
   /** The settings that switch a guarantee off, as `reason` says too. Absent: none. */
   readonly weakSettings?: readonly string[];
+  /** The paths between members that are down, as `reason` says too. Absent: none. */
+  readonly deadPaths?: readonly string[];
 }
 
 type Member = MemberVerdict<string>;
@@ -70,6 +73,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
   const backups = scheduleProblem(place.directory, rows, primary.schedule);
+  const deadPaths = deadPathTexts(answered(rows));
   const weakSettings = weakSettingsOf({
     ...place.config,
     durability: primary.durability,
@@ -80,6 +84,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     reason: [
       reason,
       ...weakSettings,
+      ...deadPaths,
       ...slowdownTexts(answered(rows)),
       queuedText(primary),
       elections,
@@ -90,8 +95,10 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     remedy:
       remedyOf(place, rows, primary) ??
       backups?.remedy ??
+      (deadPaths.length === 0 ? null : falconCommand('doctor', place.directory)) ??
       (elections === null ? null : falconCommand('events', place.directory)),
     ...(backups && { backups: backups.text }),
+    ...(deadPaths.length > 0 && { deadPaths }),
     ...(weakSettings.length > 0 && { weakSettings }),
   };
 }

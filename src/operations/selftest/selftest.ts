@@ -1,7 +1,9 @@
 /** The acceptance test for a set of hosts. See docs/operating/selftest.md. */
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
+import { deadPathTexts, pairPaths } from '../observe/path-text.js';
 import type { Output } from '../output.js';
+import { answered, fetchAll } from '../replicas.js';
 import { Deadline } from './deadline.js';
 import { failEachHost } from './failovers.js';
 import { examineAtRest, noteFaults, passGuest } from './guest-checks.js';
@@ -55,12 +57,22 @@ export async function runSelftest(params: SelftestParams, output: Output): Promi
   return { ok: checks.all.every(({ result }) => result === 'pass'), checks: checks.all, ...seen };
 }
 
+/** What the daemons' own probes have found; empty if no pair has a second path. */
+async function pathsText(cluster: RunningVm['cluster']): Promise<string> {
+  const rows = answered(await fetchAll(cluster));
+  const paths = pairPaths(rows).flatMap((pair) => pair.paths);
+  const working = paths.filter(({ state }) => state === 'active' || state === 'standby');
+  if (paths.length === 0) return '';
+  return [`; ${working.length} of ${paths.length} paths work`, ...deadPathTexts(rows)].join('; ');
+}
+
 async function exercise(vm: RunningVm, baseline: Latencies, mostBytesPerSecond: number): Promise<void> {
   const { cluster, client, checks, seen, output } = vm;
   const { qemuVersion = null } = await checks.during('start', () => awaitProtection(vm));
   const { accelerator, cpuModel, cpus } = qemuVmOf(cluster.config);
   seen.vm = { fabric: cluster.config.fabric, accelerator, cpuModel, cpus, qemuVersion };
-  checks.pass('start', `protected over ${seen.vm.fabric}, with ${cpus} vCPUs under ${accelerator}`);
+  const paths = await pathsText(cluster);
+  checks.pass('start', `protected over ${seen.vm.fabric}, with ${cpus} vCPUs under ${accelerator}${paths}`);
 
   output.say('measuring latency and dirty rate');
   const latencies = await checks.during('load', () => measureLatencies(client));

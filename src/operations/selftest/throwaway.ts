@@ -87,6 +87,15 @@ async function addKernel(directory: string): Promise<void> {
   for (const name of ['kernel', 'initrd'] as const) await addBootFile(directory, name, kernel, '');
 }
 
+/** A blocked fallback is a warning, since the VM runs without it. Errors: SELFTEST_FAILED. */
+async function tryPaths({ host, config }: OpenCluster, { output }: Run): Promise<void> {
+  const findings = await portFindings(host, config.nodes);
+  const blocked = blockedText(findings);
+  if (blocked !== null) throw new FalconError('SELFTEST_FAILED', blocked);
+  for (const { what, state, found } of findings)
+    if (state === 'warning') output.say(`warning: ${what}: ${found}`);
+}
+
 async function startAndRun<T>(
   run: Run,
   cluster: OpenCluster,
@@ -97,10 +106,7 @@ async function startAndRun<T>(
   let client: Client | undefined;
   try {
     const vm = await checks.during('start', async () => {
-      const blocked = hasMachines(cluster)
-        ? blockedText(await portFindings(cluster.host, cluster.config.nodes))
-        : null;
-      if (blocked !== null) throw new FalconError('SELFTEST_FAILED', blocked);
+      if (hasMachines(cluster)) await tryPaths(cluster, run);
       await awaitProtection({ cluster, deadline });
       client = new Client({
         send: (datagram) => agents.send(datagram),

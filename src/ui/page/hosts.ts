@@ -35,6 +35,7 @@ export function hostCard(vm: VmView, host: HostView, locked: string | null): Ele
       html('span', { class: 'end' }, badge(standing, tone)),
     ),
     details(host),
+    pathList(host),
     html(
       'footer',
       {},
@@ -70,4 +71,19 @@ function details({ standing, replica, error }: HostView): Element {
     html('div', {}, html('dt', {}, term), html('dd', {}, value)),
   );
   return html('dl', {}, ...items);
+}
+
+const pathTones: Readonly<Record<string, Tone>> = { active: 'good', down: 'bad' };
+
+function pathList({ replica }: HostView): Element | null {
+  const items = (replica?.paths ?? []).map(({ peer, to, fabric, state }) =>
+    html(
+      'li',
+      {},
+      html('span', {}, `to ${peer}`),
+      html('span', { class: 'muted' }, `${to}, ${fabric}`),
+      html('span', { class: 'end' }, badge(state, pathTones[state] ?? 'none')),
+    ),
+  );
+  return items.length === 0 ? null : html('ul', { class: 'paths', 'aria-label': 'Paths' }, ...items);
 }

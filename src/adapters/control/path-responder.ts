@@ -1,0 +1,50 @@
+/** Answers the probes of the members that dial this one, and keeps what they have found. */
+import type { TLSSocket } from 'node:tls';
+
+import { bounds } from '../../lib/bounds.js';
+import { reversed } from '../../paths/pairs.js';
+import { isProbe, readFromPath, sendOnPath } from './probe-messages.js';
+import type { Probe, ProbedPath } from './probe-messages.js';
+
+export class PathResponder {
+  private readonly rerouting: (peer: number) => void;
+  /** With the member that probes over each; null: it has not said yet. */
+  private readonly sockets = new Map<TLSSocket, number | null>();
+  private readonly newest = new Map<number, { readonly probe: Probe; readonly at: number }>();
+  private readonly suspectedAt = new Map<number, number>();
+
+  constructor(rerouting: (peer: number) => void) {
+    this.rerouting = rerouting;
+  }
+
+  take(socket: TLSSocket): void {
+    if (this.sockets.size >= bounds.bootstrapConnectionsMax) return void socket.destroy();
+    this.sockets.set(socket, null);
+    socket.setNoDelay(true);
+    socket.setTimeout(2 * bounds.pathDownMs, () => socket.destroy());
+    socket.on('error', () => socket.destroy());
+    socket.once('close', () => this.sockets.delete(socket));
+    readFromPath(socket, isProbe, (probe) => {
+      sendOnPath(socket, probe.sentAt);
+      if (probe.node >= bounds.nodesMax) return;
+      this.sockets.set(socket, probe.node);
+      this.newest.set(probe.node, { probe, at: performance.now() });
+      if (probe.rerouting) this.rerouting(probe.node);
+    });
+  }
+
+  /** Empty: no probe has come lately. */
+  statesOf(peer: number): ProbedPath[] {
+    const newest = this.newest.get(peer);
+    const isRecent = newest !== undefined && performance.now() - newest.at < 2 * bounds.pathDownMs;
+    return isRecent ? newest.probe.paths.map(reversed) : [];
+  }
+
+  /** The peer may still hear this member, and not know that a direction has failed. */
+  suspect(peer: number): void {
+    const now = performance.now();
+    if (now - (this.suspectedAt.get(peer) ?? -Infinity) < bounds.pathSuspicionMs / 4) return;
+    this.suspectedAt.set(peer, now);
+    for (const [socket, node] of this.sockets) if (node === peer) sendOnPath(socket, 'silent');
+  }
+}
