@@ -32,6 +32,7 @@ DataPlane::DataPlane(const PlaneOptions& options, Clock* clock, Fabric* fabric, 
   FALCON_CHECK(options.members >= 1 && options.members + options.spare_members <= kMaxMembers &&
                options.self < options.members);
   FALCON_CHECK(fabric->region(0).size() >= RegionBytes(options));
+  replication_.SetWitness(rings == nullptr);
   replication_.BeforeCut([this](Op last) { port_.LogCut(last); });
 }
 
@@ -115,7 +116,8 @@ int DataPlane::Rest() {
 }
 
 void DataPlane::PollLease(Nanoseconds now) {
-  if (gate_.Beat(now, decider_at_)) replication_.TellRound(gate_.round(), gate_.stretch());
+  if (gate_.Beat(now, decider_at_))
+    replication_.TellRound(gate_.round(), gate_.stretch(), gate_.RoundsInHalfLease(now));
   if (gate_.Level()) return;
   gate_.Acknowledged(replication_.AcknowledgedRound(1));
   if (const uint32_t stretch = gate_.stretch(); stretch > 1)

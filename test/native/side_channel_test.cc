@@ -71,6 +71,26 @@ TEST(a_member_that_has_promised_a_later_view_renews_no_lease) {
   CHECK(!HasLease(pair));
 }
 
+// In a second, with a lease throughout.
+uint64_t HeartbeatsSent(bool guests) {
+  Pair pair(kBulkRing, 3, guests);
+  CHECK(pair.Lead());
+  const uint64_t before = pair.member[0].fabric->counters().writes;
+  for (int ms = 0; ms < 1000; ++ms) {
+    pair.clock.now += kMillisecond - 20 * kMicrosecond;
+    for (PeerId member = 0; member < 2; ++member) {
+      pair.Poll(member);
+      pair.network.DeliverEverything();
+    }
+    CHECK(HasLease(pair));
+  }
+  return pair.member[0].fabric->counters().writes - before;
+}
+
+TEST(a_witness_gets_fewer_heartbeats_and_still_grants_the_lease) {
+  CHECK(HeartbeatsSent(false) < HeartbeatsSent(true) * 3 / 4);
+}
+
 TEST(a_vote_passes_bulk_data) {
   Pair pair(kBulkRing);
   REQUIRE(pair.Lead());

@@ -22,6 +22,7 @@ enum class Awaits : uint16_t {
   kUnsaid = 0,  // by members of protocol 11, which know no input marks
   kCommits,
   kBackups,  // that they have the input, whether or not it is on their disks
+  kNothing,  // by a witness that does not lead
 };
 
 // Written one-sidedly by one member into another's region. Believed only if connection and checksum
@@ -96,6 +97,8 @@ struct PeerLink {
     words_slab.resize(kWordsSlab);
     ack_slab.resize(kWordsSlab);
   }
+
+  [[nodiscard]] bool IsWitness() const { return words.awaits == Awaits::kNothing; }
 
   PeerId id;
   uint64_t connection = 0;

@@ -144,8 +144,10 @@ class Replication {
   [[nodiscard]] bool HasNews() const;
 
   // ---- heartbeats
-  // Peers are told this round with the next words.
-  void TellRound(uint64_t round, uint32_t stretch);
+  // Peers are told this round with the next words. A witness is told only one of `witness_rounds`,
+  // as long as a majority acknowledges each in time.
+  void TellRound(uint64_t round, uint32_t stretch, uint64_t witness_rounds);
+  void SetWitness(bool witness) { witness_ = witness; }
   // The newest round that a quorum has acknowledged, this replica included.
   // Only members that wait at least `stretch` leases count.
   [[nodiscard]] uint64_t AcknowledgedRound(uint32_t stretch) const;
@@ -193,7 +195,7 @@ class Replication {
   // side_channel.cc
   struct Beat;
   [[nodiscard]] bool IsBusy(Nanoseconds now);
-  void RepeatRound();
+  void RepeatRound(uint64_t witness_rounds);
   void EmitBeat(const PeerLink& peer, bool is_echo, uint64_t round, uint16_t stretch);
   void EmitUrgent(PeerId peer, std::span<const std::byte> message);
 
@@ -259,6 +261,7 @@ class Replication {
   Op view_start_op_ = 0;
   uint64_t round_ = 0;    // of the heartbeats that peers are told
   uint16_t stretch_ = 1;  // of that round
+  bool witness_ = false;
   bool time_commits_ = false;
   Nanoseconds committed_at_ = 0;
   CommitTimer commit_timer_;

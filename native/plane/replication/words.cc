@@ -155,6 +155,7 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
   words->mail_consumed = peer.mail_in.consumed();
   words->delivered_op = paced_op_;
   words->awaits = defers_ ? Awaits::kBackups : Awaits::kCommits;
+  if (witness_ && role_ != PlaneRole::kLeading) words->awaits = Awaits::kNothing;
   words->checksum = WordsChecksum(*words);
 }
 
@@ -171,12 +172,16 @@ Awaits Replication::PrimaryAwaits() const {
   return words.leading_view == promised_view_ ? words.awaits : Awaits::kUnsaid;
 }
 
-void Replication::TellRound(uint64_t round, uint32_t stretch) {
+void Replication::TellRound(uint64_t round, uint32_t stretch, uint64_t witness_rounds) {
   FALCON_CHECK(std::in_range<uint16_t>(stretch));
+  const bool spares_witnesses =
+      round % witness_rounds != 0 && stretch == stretch_ && AcknowledgedRound(stretch) == round_;
   round_ = round;
   stretch_ = static_cast<uint16_t>(stretch);
-  MarkWords();
-  RepeatRound();
+  for (auto& peer : peers_) {
+    if (peer != nullptr && !(spares_witnesses && peer->IsWitness())) peer->words_dirty = true;
+  }
+  RepeatRound(witness_rounds);
 }
 
 uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
