@@ -6,7 +6,7 @@ import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 
-export type Traffic = Pick<PlaneProgress, 'guestFrames' | 'heldSince' | 'lastOp'>;
+export type Traffic = Pick<PlaneProgress, 'framesHeard' | 'guestFrames' | 'heldSince' | 'lastOp'>;
 
 /** `idle`: it has sent nothing, so no client would wait for a failover. */
 export type Load = 'busy' | 'light' | 'idle';
@@ -30,16 +30,17 @@ export class LoadDetector {
   }
 
   /** On every tick. */
-  watch(now: Milliseconds, { guestFrames, heldSince, lastOp }: Traffic): void {
+  watch(now: Milliseconds, { framesHeard, guestFrames, heldSince, lastOp }: Traffic): void {
     const { window } = this;
     if (window !== null) {
       const sent = guestFrames - window.guestFrames;
       const waits = heldSince !== null && now - heldSince >= bounds.streamLateMs;
-      const busy = waits || Math.max(sent, lastOp - window.lastOp) >= bounds.lowLoadEntries;
+      const received = Math.max(framesHeard - window.framesHeard, lastOp - window.lastOp);
+      const busy = waits || Math.max(sent, received) >= bounds.lowLoadEntries;
       if (sent !== 0 && this.isLow) this.load = 'light';
       if (!busy && now - window.since < this.windowMs) return;
       this.load = busy ? 'busy' : sent === 0 ? 'idle' : 'light';
     }
-    this.window = { since: now, guestFrames, heldSince, lastOp };
+    this.window = { since: now, framesHeard, guestFrames, heldSince, lastOp };
   }
 }

@@ -85,7 +85,8 @@ void t.test('an event cuts a rest short, once', (t) => {
 
 function underLowLoad(t: Test): IdlePace {
   const pace = idlePace(t);
-  for (const now of [0, 1000]) pace.loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
+  for (const now of [0, 1000])
+    pace.loadDetector.watch(now, { framesHeard: 0, guestFrames: 0, heldSince: null, lastOp: 0 });
   return pace;
 }
 
@@ -101,7 +102,8 @@ void t.test(
 
 void t.test('rare reports lengthen no sleep', (t) => {
   const pace = new IdlePace(2000);
-  for (const now of [0, 20_000]) pace.loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
+  for (const now of [0, 20_000])
+    pace.loadDetector.watch(now, { framesHeard: 0, guestFrames: 0, heldSince: null, lastOp: 0 });
   t.equal(pace.sleepMs, 300);
   t.end();
 });

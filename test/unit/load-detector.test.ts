@@ -7,7 +7,7 @@ import type { Traffic } from '../../src/engine/load-detector.js';
 function idleTicks(traffic: (now: number) => Partial<Traffic>): number[] {
   const loadDetector = new LoadDetector(100);
   const loads = Array.from({ length: 300 }, (_, tick) => 10 * tick).map((now) => {
-    loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0, ...traffic(now) });
+    loadDetector.watch(now, { framesHeard: 0, guestFrames: 0, heldSince: null, lastOp: 0, ...traffic(now) });
     return loadDetector.load;
   });
   return ['light', 'idle'].map((load) => loads.filter((one) => one === load).length);
@@ -17,6 +17,7 @@ const cases: [string, (now: number) => Partial<Traffic>, number[]][] = [
   ['a silent VM is idle after a second', () => ({}), [0, 200]],
   ['broadcasts on its LAN change nothing', (now) => ({ lastOp: Math.floor(now / 100) }), [0, 200]],
   ['one that only receives can be busy', (now) => ({ lastOp: now / 10 }), [0, 0]],
+  ['also if its input bypasses the log', (now) => ({ framesHeard: now / 10 }), [0, 0]],
   ['and so can one that only sends', (now) => ({ guestFrames: now / 10 }), [0, 0]],
   ['ten responses a second are light', (now) => ({ guestFrames: now / 100, heldSince: now - 3 }), [200, 0]],
   ['output that is held for long is not', () => ({ heldSince: 0 }), [0, 0]],
