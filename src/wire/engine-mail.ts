@@ -45,9 +45,6 @@ export const largeGuestProtocol = 12;
 /** The protocol that added adopted guests, departures and the side channel. */
 export const adoptionProtocol = 13;
 
-/** From this protocol on, input may bypass the log. */
-export const bypassProtocol = 13;
-
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',

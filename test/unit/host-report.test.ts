@@ -30,7 +30,7 @@ const decodeWith = (fields: readonly unknown[]): GuestReport | null =>
   decodeGuestReport(Uint8Array.of(mailTags.engine, ...pack([...older, ...fields])));
 
 void t.test('protocol 12 appends its fields to those of protocol 11', async (t) => {
-  t.strictSame(fieldsOf(report, 12), [...older, ...host, 0, 100, 0, -1, false]);
+  t.strictSame(fieldsOf(report, 12), [...older, ...host, 0, 100, 0, -1, false, false]);
   t.hasStrict(decodeWith([...host, 0, 100]), { faultAt: 0, recheckedFor: null }, 'as 0.2.0 sends it');
   t.hasStrict(decodeWith([...host, 0, 100, 7, 0]), { faultAt: 7, recheckedFor: 0 });
   t.strictSame(decodeWith(host), { ...report, fsyncMs: 0 }, 'the fsync time is optional');
@@ -79,7 +79,16 @@ void t.test('an older member has no faults, and takes no part in the probes', as
 });
 
 void t.test('a resync turn follows the fields that every member of protocol 12 reads', async (t) => {
-  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1, 100, 0, -1, false]);
+  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [
+    ...older,
+    ...host,
+    1,
+    100,
+    0,
+    -1,
+    false,
+    false,
+  ]);
   t.equal(decodeWith([...host, 2])?.resyncTurn, 'granted');
 });
 

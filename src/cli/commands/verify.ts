@@ -10,7 +10,8 @@ export const verify: Command = {
   about:
     'Compares memory, devices and connections of two guests at the same log position, and changes nothing.\n' +
     'The VM pauses briefly. Healthy guests differ somewhat, so it reports how much and where, without a\n' +
-    'verdict.\n\n' +
+    'verdict. With `vm.backups: passive` the backup gets no input meanwhile, so they also differ by all that\n' +
+    'clients have changed.\n\n' +
     'With --disks it looks for silent corruption, and repairs it where a third replica shows which disk is\n' +
     'damaged. The VM keeps running.',
   options: {

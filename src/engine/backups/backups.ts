@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
-import { noGuest, bypassProtocol, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { noGuest, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -70,6 +70,8 @@ export class Backups {
   /** As bits: the members that followed this primary at the last tick. */
   private following = 0;
   private logRequired = false;
+  /** By member, as of its last report. */
+  private readonly expectsLog = new Map<NodeId, boolean>();
   /** The in-sync entry that retains the log, and how much of the log had been written when it came. */
   private retained = { op: 0, writtenSegments: 0 };
   private readonly options: EngineOptions;
@@ -171,11 +173,11 @@ export class Backups {
     return this.core?.pending(this.ports.roster.inSync.current) ?? null;
   }
 
-  /** After a failover, a backup of an older release would repeat the datagrams that it has not found in the log. */
+  /** After a failover, a backup with another setting or an older release would repeat the datagrams that are not in the log. */
   private logInputFor(hosts: readonly RankedMember[]): void {
-    const required = hosts.some(
-      ({ node, report }) => report !== null && this.ports.speaks(node) < bypassProtocol,
-    );
+    for (const { node, report } of hosts)
+      if (report !== null) this.expectsLog.set(node, report.bypassesLog !== true);
+    const required = hosts.some(({ node }) => this.expectsLog.get(node));
     if (required !== this.logRequired) this.ports.plane.requireLoggedInput(required);
     this.logRequired = required;
   }

@@ -72,14 +72,19 @@ export class Guard {
   private forcing: { readonly op: number; readonly since: Milliseconds } | null = null;
   private watchedAt: Milliseconds = 0;
   private readonly pauseMs: Milliseconds;
+  private readonly bypassesLog: boolean;
   private silent = false;
   /** Somebody has asked the service, and has no answer. */
   private responsePending = false;
 
-  constructor({ guard, readiness, core, reportIntervalMs }: EngineOptions, ports: GuardPorts) {
+  constructor(
+    { guard, readiness, core, reportIntervalMs, bypassesLog = false }: EngineOptions,
+    ports: GuardPorts,
+  ) {
     const { pingMs, hangMs, restartMs } = readiness;
     this.self = core.self;
     this.pauseMs = bounds.silentReports * reportIntervalMs;
+    this.bypassesLog = bypassesLog;
     this.options = guard;
     this.ports = ports;
     this.core = new HealthCore({
@@ -202,8 +207,9 @@ export class Guard {
     const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
     this.responsePending = since !== Infinity;
     const pendingMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
-    // A passive guest is paused. What it owes is its primary's debt, as of the last checkpoint.
-    const silent = whole && !this.ports.keeper.has('passive') && pendingMs >= this.options.silentMs;
+    // A backup that gets no input has only the primary's open requests, as of its last checkpoint.
+    const lacksInput = this.ports.keeper.has('passive') || (this.bypassesLog && progress.role !== 'leading');
+    const silent = whole && !lacksInput && pendingMs >= this.options.silentMs;
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
     const timeoutMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const quiet = now - since >= this.options.muteMs && now - since < timeoutMs;
