@@ -58,10 +58,10 @@ await t.test('each host whose link is too slow gets a warning', (t) => {
   );
   t.match(
     warnings(host('h2', 1e9, true), host('witness', 1e9)),
-    /h2 would carry 1.2 Gb/,
+    /h2 would carry 1 Gb/,
     "with the VM's output",
   );
-  t.match(warnings(host('h2', 1e9), host('witness', 1e8)), /witness would carry 120 Mb/);
+  t.equal(warnings(host('h2', 1e9), host('witness', 2e6)), '', 'a witness gets no input');
   t.match(warnings(host('h2', 1e10), { ssh: 'h3', vm: true, link: null }), /link of h3 is unknown/);
   t.end();
 });

@@ -57,18 +57,18 @@ async function membersOf(spec: ClusterSpec): Promise<Member[]> {
   );
 }
 
-/** Every member gets the input in the log, and every backup the checkpoints too. Any host with a guest may become the primary. */
+/** Every backup gets the checkpoints, and with them the input that was written to memory. Any host with a guest may become the primary. */
 export function describeCost(
   { memory, disks, received, sent }: DomainLoad,
   members: readonly Member[],
 ): string[] {
   const rate = (bytes: number): string => `${formatBytes(Math.round(bytes))}/s`;
   const backups = members.filter(({ vm }) => vm).length - 1;
-  const total = backups * (memory + disks) + (members.length - 1) * received;
+  const total = backups * (memory + disks + received);
   const warnings = members.flatMap(({ ssh, vm, link }) => {
-    if (ssh === null) return [];
+    if (ssh === null || !vm) return [];
     if (link === null) return [`warning: the speed of the replication link of ${ssh} is unknown`];
-    const needed = 8 * (vm ? total + (link.carriesLan ? sent : 0) : received);
+    const needed = 8 * (total + (link.carriesLan ? sent : 0));
     if (needed <= usableShare * link.bitsPerSecond) return [];
     const has = `${link.nic} has ${bitRate(link.bitsPerSecond)}`;
     return [`warning: ${ssh} would carry ${bitRate(needed)}, and ${has}: expect a slower guest`];
