@@ -174,7 +174,7 @@ function dispatch(s: State, event: Event): void {
     case 'peer-down':
       return s.peers.has(event.node) ? onPeerDown(s, event.node) : undefined;
     case 'peer-rerouting':
-      return onPeerRerouting(s, event.node, event.until);
+      return onPeerRerouting(s, event.node, event.waitMs);
     case 'peer-doubt':
       return s.peers.has(event.node) ? onPeerDoubt(s, event.node, event.doubted) : undefined;
     case 'feed-lost':

@@ -165,10 +165,12 @@ export function onPeerDown(s: State, node: NodeId): void {
   suspectPrimary(s, node);
 }
 
-/** Rule "wait for a path": it only delays an election, and extends no lease. */
-export function onPeerRerouting(s: State, node: NodeId, until: Milliseconds): void {
+/** Rule "wait for a path": it extends no lease, and delays an election by at most twice `waitMs` for one silence. */
+export function onPeerRerouting(s: State, node: NodeId, waitMs: Milliseconds): void {
   if (s.role !== 'primary' && s.primary !== node) return;
-  s.reroutingUntil = until;
+  const lapsedAt = s.role === 'primary' ? s.leaseEndsAt : s.heardAt && s.heardAt + s.options.leaseMs;
+  if (lapsedAt === null || s.now > lapsedAt + waitMs) return;
+  s.reroutingUntil = s.now + waitMs;
   s.asking = null;
 }
 

@@ -98,12 +98,12 @@ export type Event =
   /** A connection to the peer is up (a new incarnation each time) or gone. A peer that goes down is suspected at once. */
   | { readonly type: 'peer-up'; readonly now: Milliseconds; readonly node: NodeId }
   | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly node: NodeId }
-  /** The peer lives, and its connection is moving to another path. That may take `until` then. */
+  /** The peer lives, and its connection is moving to another path. That may take `waitMs`. */
   | {
       readonly type: 'peer-rerouting';
       readonly now: Milliseconds;
       readonly node: NodeId;
-      readonly until: Milliseconds;
+      readonly waitMs: Milliseconds;
     }
   /** Something hints that the peer has ended, and its connection has not; or it has shown since that it lives. */
   | {

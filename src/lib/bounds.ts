@@ -78,6 +78,9 @@ export const defaultBounds = {
   pathUnusedMs: 60_000,
   /** The path in use has failed when another has answered so many rounds without it. */
   pathRoundsLost: 4,
+  /** It has also failed when the members' connection has broken so often within `pathBreaksMs`. */
+  pathBreaksMax: 3,
+  pathBreaksMs: 60_000,
   /** A path that answers so much later than another has been interrupted. */
   pathLateMs: 200,
   /** A probe connection without an answer is closed. */
@@ -91,7 +94,7 @@ export const defaultBounds = {
   /** A fallback takes half of its NIC's speed. This is assumed of a NIC that reports none. */
   fallbackLinkMbit: 1_000,
   /** The most that a test of RDMA between two daemons takes. */
-  rdmaRetestMs: 10_000,
+  rdmaRetestMs: 30_000,
 
   // the engine
   tickMs: 5,

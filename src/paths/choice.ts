@@ -3,6 +3,7 @@
  *
  * All paths are probed together. The one in use has failed if the fabric is silent, and another path answers several rounds
  * that it does not. So a peer that is dead or stalled moves nothing, and no timeout has to suit every network.
+ * A path that answers probes has failed too if the members' connection over it keeps breaking, as with a wrong MTU.
  */
 import { bounds } from '../lib/bounds.js';
 import { HoldDown } from './hold-down.js';
@@ -64,6 +65,9 @@ export class PathChoice {
   private readonly staggerMs: Milliseconds;
   private probedAt: Milliseconds = -Infinity;
   private metAt: Milliseconds = -Infinity;
+  private wasRerouting = false;
+  /** When the members' connection over the path in use has ended, or a dial has failed, while the peer lived. */
+  private breaks: Milliseconds[] = [];
 
   /** Pairs return one after the other, so that the primary keeps its majority. `pair`: the ids of both members. */
   constructor(paths: readonly Pick<Path, 'isOptional'>[], pair: readonly [number, number]) {
@@ -111,6 +115,11 @@ export class PathChoice {
     this.closed(path, now);
   }
 
+  /** The members' connection has ended, or was not made. */
+  broke(now: Milliseconds): void {
+    this.breaks = [...this.breaks.filter((at) => now - at < bounds.pathBreaksMs), now];
+  }
+
   step(facts: PathFacts): PathSteps {
     const { now, current, connected } = facts;
     const silent = !connected || now - facts.suspectedAt < bounds.pathSuspicionMs;
@@ -120,14 +129,19 @@ export class PathChoice {
         now - (one.waitsSince ?? now) >= bounds.pathDownMs || (path === current && move?.cause === 'failed'),
     );
     const inUse = this.probed[current]!;
-    if (move?.cause === 'failed' && connected) inUse.holdDown.failed(now);
+    if (move?.cause === 'failed' && (connected || inUse.upSince !== null)) inUse.holdDown.failed(now);
+    if (move !== null || inUse.upSince === null) this.breaks = [];
     for (const path of close) this.closed(path, now);
     const othersUp = this.where((one, path) => path !== current && one.upSince !== null).length > 0;
     const urgent = othersUp && silent && (connected || inUse.upSince === null);
     const intervalMs = urgent ? bounds.pathUrgentMs : bounds.pathProbeMs;
-    const probe = now - this.probedAt >= intervalMs ? this.beginRound(now) : [];
-    const rerouting = connected && silent && inUse.isLate(now, bounds.pathUrgentMs / 2);
-    return { close, probe, move, rerouting, restMs: this.probedAt + intervalMs - now };
+    const rerouting = connected && silent && inUse.isLate(now, bounds.pathUrgentMs / 3);
+    // The next probe tells the peer, whose election timer runs too.
+    const isDue = now - this.probedAt >= intervalMs || (rerouting && !this.wasRerouting);
+    this.wasRerouting = rerouting;
+    const probe = isDue ? this.beginRound(now) : [];
+    const restMs = Math.min(this.probedAt + intervalMs - now, urgent ? bounds.pathUrgentMs / 2 : Infinity);
+    return { close, probe, move, rerouting, restMs };
   }
 
   /** As if it were not in use. */
@@ -146,8 +160,10 @@ export class PathChoice {
   private moveFor({ now, current, connected, busy }: PathFacts, silent: boolean): PathSteps['move'] {
     const working = this.where((one) => one.upSince !== null && !one.isLate(now, bounds.pathLateMs));
     const [other] = working.filter((path) => path !== current);
-    if (silent && other !== undefined && this.probed[current]!.isLost(now))
+    if (other !== undefined && silent && this.probed[current]!.isLost(now))
       return { to: other, cause: 'failed' };
+    if (other !== undefined && !connected && this.breaks.length >= bounds.pathBreaksMax)
+      return { to: working.find((path) => path > current) ?? other, cause: 'failed' };
     const isSettled = (path: number): boolean =>
       !busy && this.upMs(path, now) >= this.probed[path]!.holdDown.ms + this.staggerMs;
     const isGone = !connected && this.probed.every(({ upSince }) => upSince === null);

@@ -272,8 +272,8 @@ export class Bootstrap {
       if (state.socket !== socket) return;
       if (state.metAt === null) this.routes.notReached(index);
       const link = this.links.get(index);
-      // A move has failed, and the earlier connection goes on.
-      if (link !== undefined && link !== socket) link.once('close', () => this.redial(member));
+      // A move has failed, and the earlier connection goes on. Its own listener redials.
+      if (link !== undefined && link !== socket) state.socket = link;
       else this.redial(member);
     });
   }
@@ -317,7 +317,8 @@ export class Bootstrap {
   /** Soon after a connection that lasted; one that breaks as soon as it is made is not made again without end. */
   private redial(member: BootstrapMember): void {
     const state = this.redialOf(member.index);
-    if (this.closed || state.socket?.destroyed === false) return;
+    if (this.closed) return;
+    this.routes.redialling(member.index);
     if (state.timer !== null) clearTimeout(state.timer);
     if (state.metAt !== null && performance.now() - state.metAt >= bounds.bootstrapSettledMs)
       state.delayMs = bounds.bootstrapRedialMinMs;

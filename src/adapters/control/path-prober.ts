@@ -62,6 +62,12 @@ export class PathProber {
     this.current = inUse;
   }
 
+  /** The members' connection has ended, or was not made. */
+  broke(): void {
+    this.choice.broke(performance.now());
+    this.stepIn(0);
+  }
+
   suspect(): void {
     this.suspectedAt = performance.now();
     this.step();

@@ -22,7 +22,7 @@ export interface RecoveryPorts {
 
 interface TestMessage {
   readonly connection: number;
-  /** Empty: the sender has no usable port. */
+  /** Empty: the sender has no usable port, or has ended the test. */
   readonly descriptor: string;
 }
 
@@ -89,6 +89,7 @@ export class RdmaRecovery {
     const { connection, descriptor } = fieldsOf<TestMessage>(unpacked(bytes.subarray(1)));
     if (!isCount(connection) || typeof descriptor !== 'string') return;
     if (peer < this.self) this.pairOf(peer).answer?.({ connection, descriptor });
+    else if (descriptor === '') this.endTest(peer);
     else void this.answerTest(peer, { connection, descriptor });
   }
 
@@ -123,6 +124,7 @@ export class RdmaRecovery {
     const pair = this.pairOf(peer);
     const now = performance.now();
     this.endTest(peer);
+    this.send(peer, { connection: 0, descriptor: '' });
     pair.passesSince = passed ? (pair.passesSince ?? now) : null;
     pair.restMs = passed ? bounds.pathHoldMinMs : Math.min(2 * pair.restMs, bounds.pathUnusedMs / 2);
     const isSettled = now - (pair.passesSince ?? now) >= pair.holdDown.ms;

@@ -104,6 +104,12 @@ export class Routes {
     const route = this.inUse.get(peer);
     if (route === undefined || !this.ports.isConnected(peer)) return this.rdma?.forget(peer);
     this.probers.get(peer)?.stay(Math.max(this.indexOf(peer, route), 0));
+    if (route.fabric === 'tcp' && route.path?.isFallback !== true) this.rdma?.met(peer, true);
+  }
+
+  /** The members are not connected, and this one dials again. */
+  redialling(peer: number): void {
+    this.probers.get(peer)?.broke();
   }
 
   /** The fabric's connection has broken by itself. */

@@ -211,7 +211,7 @@ function checkPaths(nodes: readonly NodeConfig[]): void {
       if (users.filter((one) => one === address).length > 1)
         invalid(`nodes[${i}].fallbacks[${k}]`, 'is used twice with this port', address);
     }
-    const apart = nodes.findIndex((other) => pathsBetween(node, other).length === 0);
+    const apart = nodes.slice(0, i).findIndex((other) => pathsBetween(node, other).length === 0);
     if (apart >= 0)
       invalid(`nodes[${i}].address`, `has no IP version in common with nodes[${apart}]`, node.address);
   }
