@@ -218,8 +218,12 @@ export class ReplicaEngine {
 
   /** The peer answers on another path, and is about to be connected over that. */
   onPeerRerouting(peer: NodeId): void {
-    const now = this.ports.clock.now();
-    this.step({ type: 'peer-rerouting', now, node: peer, until: now + bounds.pathReroutingMs });
+    this.step({
+      type: 'peer-rerouting',
+      now: this.ports.clock.now(),
+      node: peer,
+      waitMs: bounds.pathReroutingMs,
+    });
   }
 
   /** Another host has taken the peer's place: the one before is not listened to any more. */
@@ -272,6 +276,7 @@ export class ReplicaEngine {
       load: pace.loadDetector.load,
       sleepMs: pace.sleepMs,
       starved,
+      alone: this.vm.roster.inSync.current?.members.length === 1,
       slept,
     });
     this.latency.tick(now, this.options.core.members);
@@ -326,7 +331,9 @@ export class ReplicaEngine {
   /** Two backups exchange only reports. They are judged by the lease too if the primary is silent, since they may have to elect. */
   private suspectPaths(now: number): void {
     const { peers, primary } = this;
-    const isQuiet = (peer: NodeId): boolean => !peers.isHeard(peer, now - this.detection.waits.leaseMs);
+    // Heartbeats are at most half a lease apart.
+    const quietMs = 0.75 * this.detection.waits.leaseMs;
+    const isQuiet = (peer: NodeId): boolean => !peers.isHeard(peer, now - quietMs);
     const byLease = this.role === 'primary' || (primary !== null && isQuiet(primary));
     for (const peer of peers.connected)
       if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);

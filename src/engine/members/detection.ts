@@ -29,6 +29,8 @@ export interface Rest {
   readonly sleepMs: Milliseconds;
   /** Its host is short of CPU, so heartbeats should be rarer and may be late. */
   readonly starved: boolean;
+  /** No backup is in sync. */
+  readonly alone: boolean;
   /** The time since the last tick was planned. */
   readonly slept: boolean;
 }
@@ -99,20 +101,23 @@ export class Detection {
   tick(
     now: Milliseconds,
     { role, leaseEndsAt }: PlaneProgress,
-    { load, sleepMs, starved, slept }: Rest,
+    { load, sleepMs, starved, alone, slept }: Rest,
   ): void {
     if (sleepMs !== this.sleepMs) this.ports.plane.setIdle((this.sleepMs = sleepMs));
     this.measure(now, role === 'leading' ? leaseEndsAt : null);
     if (role !== 'leading') return;
     const { stretch, adapted } = this.adaptiveLease;
-    const wanted = Math.max(this.roundTrip.stretchFor(this.ports.grantedLeaseMs()), this.requestedStretch);
+    const forRoundTrip = this.roundTrip.stretchFor(this.ports.grantedLeaseMs());
+    const wanted = Math.max(forRoundTrip, this.requestedStretch);
+    // Nobody could take over, so the lease may as well outlast a retransmission to a distant voter.
+    const forLoss = alone && forRoundTrip > 1 ? 2 * forRoundTrip : 1;
     const { leaseMs } = this.ports.configured();
     this.adaptiveLease.lead({
       now,
       leaseMs,
       leaseEndsAt,
       wanted,
-      idle: this.stretchFor(starved ? 'idle' : load),
+      idle: Math.max(this.stretchFor(starved ? 'idle' : load), forLoss),
       slept,
     });
     if (this.adaptiveLease.stretch !== stretch) this.apply();
