@@ -12,6 +12,7 @@ import type { Cluster } from './cluster.js';
 import { faultActions } from './faults.js';
 import { limits } from './limits.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
+import { pathActions } from './paths.js';
 import { sharedCauseActions } from './shared-causes.js';
 import type { Step } from './step.js';
 
@@ -201,4 +202,5 @@ export const actions: readonly Action[] = [
   ...faultActions,
   ...sharedCauseActions,
   ...administrationActions,
+  ...pathActions,
 ];

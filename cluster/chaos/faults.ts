@@ -4,11 +4,12 @@ import { join } from 'node:path';
 
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import type { NodePaths } from '../../src/api/directory/cluster.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { assert } from '../../src/lib/assert.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { answered } from '../../src/operations/replicas.js';
-import { cutOneWay, hang } from '../faults/gray-faults.js';
+import { cutOneWay, cutReplication, hang } from '../faults/gray-faults.js';
 import type { Cable, Repair } from '../faults/gray-faults.js';
 import { fillVolume, freezeVolume } from '../faults/volumes.js';
 import type { Action } from './actions.js';
@@ -18,6 +19,7 @@ import type { Step } from './step.js';
 
 interface Victim {
   readonly status: ReplicaStatus;
+  readonly config: ClusterConfig;
   readonly paths: NodePaths;
   cable(network: Cable['network']): Cable;
 }
@@ -32,8 +34,9 @@ interface Fault {
 
 const uploadMiB = 3;
 
-function loggedMiB({ counters }: ReplicaStatus): number {
-  return (counters['wal.bytes'] ?? 0) / 2 ** 20;
+/** As full frames. */
+function receivedMiB({ counters }: ReplicaStatus): number {
+  return ((counters['framesIn'] ?? 0) * 1500) / 2 ** 20;
 }
 
 function qemuOf({ guest, node }: ReplicaStatus): number {
@@ -64,8 +67,16 @@ const faults: readonly Fault[] = [
   },
   { name: 'lan-out', inject: (victim) => cutOneWay(victim.cable('lan0'), 'out') },
   { name: 'lan-in', inject: (victim) => cutOneWay(victim.cable('lan0'), 'in') },
-  { name: 'replication-out', anyMember: true, inject: (victim) => cutOneWay(victim.cable('rep0'), 'out') },
-  { name: 'replication-in', anyMember: true, inject: (victim) => cutOneWay(victim.cable('rep0'), 'in') },
+  {
+    name: 'replication-out',
+    anyMember: true,
+    inject: ({ config, status }) => cutReplication(config, status.node, 'out'),
+  },
+  {
+    name: 'replication-in',
+    anyMember: true,
+    inject: ({ config, status }) => cutReplication(config, status.node, 'in'),
+  },
 ];
 
 async function strike(step: Step, fault: Fault): Promise<void> {
@@ -84,6 +95,7 @@ async function strike(step: Step, fault: Fault): Promise<void> {
   run.checker.faultBegan(`${fault.name}, ${role}`);
   const repair = fault.inject({
     status,
+    config: cluster.place.config,
     paths: nodePaths(cluster.directory, node),
     cable: (network) => ({ clusterId: cluster.id, node, network }),
   });
@@ -120,10 +132,10 @@ async function loseUncommittedInput({ cluster, clients, run }: Step): Promise<vo
   const cutOff = async (): Promise<void> => {
     await cluster.primaryWith(
       'a third of an upload',
-      (now) => loggedMiB(now) > loggedMiB(before) + uploadMiB / 3,
+      (now) => receivedMiB(now) > receivedMiB(before) + uploadMiB / 3,
     );
     run.checker.faultBegan('uncommitted-input, primary');
-    const repair = cutOneWay({ clusterId: cluster.id, node, network: 'rep0' }, 'out');
+    const repair = cutReplication(cluster.place.config, node, 'out');
     await cluster.primaryWith('another primary', (primary) => primary.node !== node).finally(repair);
   };
   const outcomes = await Promise.allSettled([clients.upload(uploadMiB), cutOff()]);

@@ -403,10 +403,38 @@ TEST(what_is_encrypted_cannot_be_read_on_the_way) {
     const bool readable =
         std::search(wire.begin(), wire.end(), text.begin(), text.end()) != wire.end();
     CHECK(readable != encrypts);
-    // Both ends are set alike, or do not speak.
+    // A dialler may ask for more than the listener does, and never for less.
     Hand other;
-    CHECK(!other.Begin(*fabric, falcon::MakeTcpHello(0, 1, 5, !encrypts, member.token)));
+    CHECK(other.Begin(*fabric, falcon::MakeTcpHello(0, 1, 5, !encrypts, member.token)) != encrypts);
   }
+}
+
+TEST(a_route_chooses_both_addresses_and_encrypts_whatever_the_options_say) {
+  falcon::TcpFabricOptions options = Local();
+  options.encrypt = false;
+  const auto fabric = MakeMember(0, options);
+  const auto peer = MakeMember(1, options);
+  REQUIRE(fabric != nullptr);
+  REQUIRE(peer != nullptr);
+  TcpMember member;
+  CHECK(TcpMember::Parse(peer->Descriptor(), &member).ok());
+  falcon::TcpAddress fallback;
+  UniqueFd listener;
+  REQUIRE(falcon::ParseTcpAddress("127.0.0.2", 0, &fallback).ok());
+  REQUIRE(falcon::ListenTcp(fallback, {}, &listener, &member.port).ok());
+  fabric->SetRoute(1, {"127.0.0.3", "127.0.0.2", true, 0});
+  REQUIRE(fabric->Connect(1, 7, member.Descriptor()).ok());
+  UniqueFd stream;
+  sockaddr_in from{};
+  socklen_t length = sizeof from;
+  TcpHello hello{};
+  REQUIRE(PollUntil({fabric.get()}, [&] {
+    if (!stream.valid())
+      stream.Reset(accept(listener.get(), reinterpret_cast<sockaddr*>(&from), &length));
+    return recv(stream.get(), &hello, sizeof hello, MSG_DONTWAIT) > 0;
+  }));
+  CHECK(ntohl(from.sin_addr.s_addr) == INADDR_LOOPBACK + 2);
+  CHECK(hello.encrypts == 1);
 }
 
 // ---- a connection under way

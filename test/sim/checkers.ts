@@ -271,6 +271,10 @@ export class Checkers {
         const entries = this.world.sim.entries(node.id, from, Math.min(commitOp + 1, from + 256));
         assert(entries.length > 0, `node ${node.id} cannot read its committed op ${from}`);
         for (const entry of entries) this.sameEntry(node, entry.op, entry.view, entry.checksum);
+        assert(
+          this.world.options.backups !== 'passive' || entries.every(({ kind }) => kind !== entryKinds.frame),
+          `the backups are passive, and the log of ${node.id} has a client's frame`,
+        );
         from += entries.length;
       }
       this.checkedOp[node.id] = Math.max(this.checkedOp[node.id]!, commitOp);

@@ -12,6 +12,8 @@ import type { GrayName, GrayVictim } from './gray-faults.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
+import { pathFault, pathFaultNames } from './path-faults.js';
+import type { PathFault } from './path-faults.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
 import { limits } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
@@ -33,6 +35,7 @@ export type Episode =
   | { readonly shared: SharedName; readonly forMs: number }
   | { readonly evidence: EvidenceName }
   | { readonly daemons: DaemonFault }
+  | { readonly path: PathFault; readonly awaitsReturn?: true }
   | { readonly crashDuring: Operation; readonly afterMs: number }
   | { readonly step: StreamStep; readonly victim: Victim };
 
@@ -106,6 +109,12 @@ function daemonEpisodes(seed: number): Episode[] {
   ];
 }
 
+/** As `sharedEpisodes`. */
+function pathEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 14_000_029);
+  return random.chance(0.25) ? [{ path: random.pick(pathFaultNames) }] : [];
+}
+
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15);
@@ -128,6 +137,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       ...sharedEpisodes(seed),
       ...evidenceEpisodes(seed),
       ...daemonEpisodes(seed),
+      ...pathEpisodes(seed),
     ],
   };
   const steps = streamSteps.filter(
@@ -172,6 +182,10 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
     return evidenceFaults[episode.evidence](drill);
   }
   if ('daemons' in episode) return daemonFaults[episode.daemons](drill);
+  if ('path' in episode) {
+    judge.expectIncremental(null);
+    return pathFault(drill, episode.path, episode.awaitsReturn === true);
+  }
   if ('crashDuring' in episode) {
     judge.expectIncremental(null);
     return crashDuring(drill, () => operations[episode.crashDuring](drill), episode.afterMs);

@@ -150,6 +150,7 @@ export function makeEngine(
         if (decision === 'boot') world.bootsAnew();
       },
       guest: node.guest,
+      suspectPath: (peer) => world.paths?.suspect(id, peer),
       sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
       volumes: {
         log: () => world.probeVolume(node, 'logVolume'),

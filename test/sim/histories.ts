@@ -3,8 +3,9 @@
  *
  * Guests of one boot that have taken n committed frames have taken the same n. Where output waits for backups, a guest gets
  * frames before their commit. Once such frames were cut from a log, that boot's guests may differ, and only what clients
- * have seen binds: the answers, and the guest that serves.
+ * have seen binds: the answers, and the guest that serves. The same holds for a boot whose input has bypassed the log.
  */
+import { backupsOf } from '../../src/api/config/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import type { SimNode, World } from './world.js';
 
@@ -22,6 +23,7 @@ export class Histories {
   private readonly last = new Map<SimNode, Sample>();
   /** Each waits for the commit of the log that its member had then. */
   private readonly ahead = new Map<SimNode, (Sample & { readonly op: number })[]>();
+  private readonly bypassedBoots = new Set<number>();
 
   constructor(world: World) {
     this.world = world;
@@ -40,6 +42,7 @@ export class Histories {
 
   look(node: SimNode): void {
     const { bootOp, seen } = node;
+    if (backupsOf(this.world.config) === 'passive') this.bypassedBoots.add(bootOp);
     // What a guest took before its end may be cut later, and its successor then lacks that.
     if (bootOp === 0 && this.ahead.get(node)?.length) this.forget(node);
     const before = this.last.get(node);
@@ -59,7 +62,7 @@ export class Histories {
     }
     while (waiting[0] !== undefined && waiting[0].op <= commitOp) {
       const sample = waiting.shift()!;
-      if (this.world.forkedBoots.has(sample.bootOp)) continue;
+      if (!this.followsLog(sample.bootOp)) continue;
       agree([this.committed], sample, `the guest of ${node.id}`);
       if (!this.isUncommittedElsewhere(node, sample))
         agree([this.answered], sample, `the guest of ${node.id}`);
@@ -70,9 +73,13 @@ export class Histories {
 
   answer({ id, bootOp }: SimNode, frames: number, digest: number): void {
     const sample = { bootOp, frames, digest };
-    const known = this.world.forkedBoots.has(bootOp) ? [this.answered] : [this.answered, this.committed];
+    const known = this.followsLog(bootOp) ? [this.answered, this.committed] : [this.answered];
     agree(known, sample, `an answer of ${id}`);
     this.answered.set(keyOf(sample), digest);
+  }
+
+  private followsLog(bootOp: number): boolean {
+    return !this.world.forkedBoots.has(bootOp) && !this.bypassedBoots.has(bootOp);
   }
 
   /** A primary without backups answers before the commit. If it is partitioned then, its log is cut only when it follows again. */

@@ -37,6 +37,7 @@ import { LinkDelays } from './link-delays.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
+import type { SimPaths } from './paths.js';
 import {
   agree,
   configOf,
@@ -176,6 +177,8 @@ export class World {
   private readonly links = new Map<number, Link>();
   private readonly delays: LinkDelays;
   readonly sideChannel: SideChannel;
+  /** null: each pair of members has one path. */
+  paths: SimPaths | null = null;
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
   readonly config: ClusterConfig;
   /** Of every guest's memory. */
@@ -674,6 +677,7 @@ export class World {
   async step(): Promise<void> {
     if (this.misjudged !== null) throw this.misjudged;
     this.nowNs += stepNs;
+    this.paths?.step();
     this.connectDue();
     const order = [...this.nodes.keys()];
     for (let i = order.length - 1; i > 0; i--) {

@@ -72,7 +72,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     create: ['archive', 'lifecycle'],
     members: ['create', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
-    selftest: ['create', 'lifecycle'],
+    selftest: ['create', 'lifecycle', 'observe'],
     libvirt: ['create', 'lifecycle', 'members'],
   },
   'native/plane': {

@@ -40,6 +40,9 @@ function sampleOf(node: 0 | 1): MetricsSample {
       commitOp: 7,
       lagOps: 0,
       link: { writtenBytes: 1, errors: 0 },
+      peers: [
+        { name: 'h2', paths: [{ from: '::1', to: '::2', fabric: 'tcp', state: 'down', roundTripMs: 2 }] },
+      ],
       backups: { passive: ['h2'] },
       schedule: { state: 'overdue', succeededAt: '2026-03-02T01:00:00Z' },
       detection: { leaseMs: 160, configuredLeaseMs: 40, recentElections: 1 },
@@ -66,6 +69,7 @@ await t.test('the text', async (t) => {
     'falcon_health{state="PROTECTED"} 0',
     'falcon_failures_tolerated{} 0',
     'falcon_lease_seconds{} 0.16',
+    'falcon_path_state{member="h2",from="::1",to="::2",fabric="tcp",state="down"} 1',
     'falcon_member_standing{member="h3",standing="unreachable"} 1',
     'falcon_elections_won_total{cause="timeout"} 1',
     'falcon_elections_won_total{cause="transfer"} 0',
