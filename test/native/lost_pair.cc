@@ -1,11 +1,15 @@
 // Preloaded into a daemon: loses a queue pair as rxe of Linux 6.1 does where packets overtake each
 // other. There the receives of the pair stay through every reset, so that no more can be posted.
 // Here the next one that becomes INIT is filled to the brim, once, when the file exists that
-// FALCON_LOSE_PAIR names; it is removed.
+// FALCON_LOSE_PAIR names; it is removed. The pairs of RDMA tests, which run on worker threads,
+// are left alone.
 #include <dlfcn.h>
+#include <sys/prctl.h>
 #include <unistd.h>
 
+#include <array>
 #include <cstdlib>
+#include <string_view>
 
 #include "fabric/verbs_objects.h"
 
@@ -19,7 +23,10 @@ extern "C" __attribute__((visibility("default"))) int ibv_modify_qp(ibv_qp* pair
   const int error = real(pair, attributes, mask);
   const bool init = (mask & IBV_QP_STATE) != 0 && attributes->qp_state == IBV_QPS_INIT;
   const char* order = getenv("FALCON_LOSE_PAIR");
-  if (error != 0 || !init || order == nullptr || unlink(order) != 0) return error;
+  std::array<char, 16> thread{};
+  prctl(PR_GET_NAME, thread.data());
+  const bool tests = std::string_view(thread.data()) == "WorkerThread";
+  if (error != 0 || !init || tests || order == nullptr || unlink(order) != 0) return error;
   ibv_recv_wr receive{};
   ibv_recv_wr* refused = nullptr;
   while (ibv_post_recv(pair, &receive, &refused) == 0) continue;

@@ -5,31 +5,24 @@
  */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { callDaemon } from '../../src/api/admin/client.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
-import type { PeerStatus, ReplicaStatus } from '../../src/api/admin/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import type { Finding } from '../../src/operations/check/host-findings.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { fabricSteps } from '../support/fabric-cluster.js';
-import type { FabricBed, FabricCluster, Step } from '../support/fabric-cluster.js';
+import { FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
+import type { FabricBed, Step } from '../support/fabric-cluster.js';
 import { falcon, runLong } from '../support/live-cluster.js';
 import { emulatedTiming } from './bed.js';
+import { uses, witnessSteps } from './path-steps.js';
 
 const patienceMs = 120_000;
 
@@ -95,12 +88,12 @@ const bed: FabricBed = {
   async extra(_step, made) {
     running.cluster = made;
     await step('status names the port', () => namesThePort(made));
-    await step('a backup whose RDMA link is cut holds nobody up', () => cutOneLink(made));
+    await step('a backup whose RDMA link is cut falls back to tcp', () => cutOneLink(made));
     await step('a queue pair that its device has lost is replaced', () => loseOnePair(made));
     await step('doctor writes between the hosts of a running cluster', () => examine(made));
     await step('both backups take checkpoints at once', () => syncBoth(made));
     await step("the primary's device is removed, and returns", () => removeDevice(made));
-    await step('all links go down, and come back', () => dropAllLinks(made));
+    await step('all RDMA links go down, and come back', () => dropAllLinks(made));
     await step('a replica starts before its device and its link', () => startEarly(made));
   },
   comment,
@@ -110,8 +103,7 @@ const bed: FabricBed = {
 function keepLogOnDisk(wal: string, name: string): void {
   const out = process.env['SOFTROCE_OUT'];
   assert.ok(out !== undefined, 'SOFTROCE_OUT names a folder of the host');
-  const target = join(out, name);
-  mkdirSync(target);
+  const target = mkdtempSync(join(out, name));
   rmSync(wal, { recursive: true });
   symlinkSync(target, wal);
 }
@@ -133,27 +125,25 @@ async function namesThePort({ live }: FabricCluster): Promise<void> {
   assert.ok(told !== null && 'completer_retry_err' in told, JSON.stringify(told));
 }
 
-/**
- * The bootstrap still reaches it, so its connection is made again and again, and each time the kernel looks for it
- * in vain for a second. The primary serves on meanwhile, in its view.
- */
+/** The backup falls back to tcp, and returns to RDMA. The primary serves on meanwhile, in its view. */
 async function cutOneLink(made: FabricCluster, whileCut?: (victim: ReplicaStatus) => void): Promise<void> {
   const primary = await made.primary();
   const victim = (await made.live.replicas()).find(({ role }) => role === 'backup');
   assert.ok(victim !== undefined);
-  const of = ({ peers }: ReplicaStatus): PeerStatus => peers.find(({ name }) => name === victim.node)!;
-  const { breaks } = of(primary);
   rdmaPort(victim.index, 'off');
-  await made.becomes(primary.node, 'aware of it', (one) => of(one).breaks >= breaks + 2);
-  const seen = of(await made.live.replica(primary.node)).trouble;
-  assert.match(seen?.code ?? 'none', /^FABRIC_(DOWN|CONNECT)$/);
-  comment(`${primary.node} of ${victim.node}: ${seen?.code} ${seen?.detail}`);
+  await uses(made, primary.node, victim.node, 'tcp');
   await made.goesOn(20);
-  assert.equal((await made.primary()).view, primary.view, 'nobody was elected');
   whileCut?.(victim);
   rdmaPort(victim.index, 'on');
-  await made.becomes(victim.node, 'a backup that follows', (one) => one.commitOp > primary.commitOp + 20);
-  await made.becomes(primary.node, 'whole again', (one) => of(one).ackedOp !== null);
+  await allUseRdma(made);
+  await made.goesOn(20);
+  assert.equal((await made.primary()).view, primary.view, 'nobody was elected');
+}
+
+async function allUseRdma(made: FabricCluster): Promise<void> {
+  await uses(made, 'h2', 'h1', 'verbs');
+  await uses(made, 'h3', 'h1', 'verbs');
+  await uses(made, 'h3', 'h2', 'verbs');
 }
 
 /** Its connection cannot be made with what peers were told of it, so they are told anew. */
@@ -226,24 +216,27 @@ async function rejoins(made: FabricCluster, node: string): Promise<void> {
 
 /** Nothing here restarts a daemon, and the judges refuse a second boot of the guest. */
 async function removeDevice(made: FabricCluster): Promise<void> {
-  const { node, index, view } = await made.primary();
+  const { node, index, peers } = await made.primary();
   await setDevice(index, 'delete');
   await linkIsDown(made, node, /no RDMA device is called/);
-  await made.primary(view);
+  for (const { name } of peers) await uses(made, node, name, 'tcp');
   await made.goesOn();
   assert.equal((await made.live.replica(node)).guest.state, 'ready');
   await setDevice(index, 'add');
+  await allUseRdma(made);
   await rejoins(made, node);
   await syncBoth(made);
 }
 
 async function dropAllLinks(made: FabricCluster): Promise<void> {
-  const { node } = await made.primary();
   const hosts = [1, 2, 3];
   for (const i of hosts) run('ip', 'link', 'set', `p${i}`, 'down');
   for (const i of hosts) await linkIsDown(made, `h${i}`, /is not active/);
-  await made.becomes(node, 'silent', ({ gate }) => gate === 'closed');
+  const { node, peers } = await made.primary();
+  for (const { name } of peers) await uses(made, node, name, 'tcp');
+  await made.goesOn();
   for (const i of hosts) run('ip', 'link', 'set', `p${i}`, 'up');
+  await allUseRdma(made);
   for (const i of hosts) await rejoins(made, `h${i}`);
 }
 
@@ -263,14 +256,33 @@ async function startEarly(made: FabricCluster): Promise<void> {
   await setDevice(index, 'add');
   await linkIsDown(made, node, /is not active/);
   run('ip', 'link', 'set', `p${index + 1}`, 'up');
+  await allUseRdma(made);
   await rejoins(made, node);
 }
 
 const teardowns: (() => void)[] = [];
+const tidy = { teardown: (handler: () => void): void => void teardowns.unshift(handler) };
+
+async function startWithWitness(): Promise<FabricCluster> {
+  running.cluster = await FabricCluster.start(tidy, {
+    ...bed,
+    configure(config, directory) {
+      bed.configure?.(config, directory);
+      (config['nodes'] as Record<string, unknown>[])[2]!['vm'] = false;
+    },
+  });
+  return running.cluster;
+}
+
 let failed = false;
 try {
-  await fabricSteps(step, { teardown: (handler) => teardowns.unshift(handler) }, bed);
-  await step('doctor finds a switch port with a small MTU, in a stopped cluster', examineSmallMtu);
+  if (process.argv[2] === 'witness') {
+    await setDevice(2, 'delete');
+    await witnessSteps(step, await startWithWitness(), (state) => rdmaPort(0, state));
+  } else {
+    await fabricSteps(step, tidy, bed);
+    await step('doctor finds a switch port with a small MTU, in a stopped cluster', examineSmallMtu);
+  }
 } catch (error) {
   failed = true;
   const { cluster, directory } = running;
