@@ -58,8 +58,25 @@ const steps: Record<string, Step> = {
     await expectSameBoot(t, site);
   },
 
+  async "the servers' cable fails in one direction"(t, site) {
+    await site.awaitPath('10.0.0.2');
+    const { view } = await site.primary();
+    const repair = site.cutCable();
+    await expectSameBoot(t, site);
+    await site.awaitPath(site.machines.address('h2'));
+    await site.awaitProtection();
+    t.match(
+      await site.on('h3', 'falcon health shop'),
+      'the path from h2 (10.0.0.2) to h1 (10.0.0.1) is down',
+    );
+    repair();
+    await site.awaitPath('10.0.0.2');
+    await expectSameBoot(t, site);
+    t.equal((await site.primary()).view, view, 'nobody was elected');
+  },
+
   async "a host's death and return"(t, site) {
-    const dead = await site.primary();
+    const { node: dead } = await site.primary();
     await site.machines.kill(dead);
     await expectSameBoot(t, site);
     await site.machines.boot(dead);
@@ -88,7 +105,7 @@ const steps: Record<string, Step> = {
   },
 
   async 'a rolling reboot that waits for nothing but each boot'(t, site) {
-    const first = await site.primary();
+    const { node: first } = await site.primary();
     for (const name of [first, ...hosts.filter((one) => one !== first)]) {
       await site.machines.shutDown(name);
       await site.machines.boot(name);
@@ -101,6 +118,10 @@ const steps: Record<string, Step> = {
   async backup(t, site) {
     await site.on('h1', 'falcon backup shop --to /root/shop.backup --download');
     await expectSameBoot(t, site);
+    const stored = (text: string): Promise<string> =>
+      site.on('h3', `grep -rlF '${text}' /var/lib/falcon || true`);
+    t.not(await stored('root@h1'), '', "this searches the witness's files");
+    t.equal(await stored('echo $kept'), '', 'none has what the client sent');
   },
 
   async unprotect(t, site) {
@@ -112,7 +133,7 @@ const steps: Record<string, Step> = {
 
   async restore(t, site) {
     await site.on('h1', 'virsh destroy shop');
-    const where = '--host root@h1 --host root@h2 --witness root@h3 --bridge br0';
+    const where = '--host root@h1=10.0.0.1 --host root@h2=10.0.0.2 --witness root@h3 --bridge br0';
     await site.on('h1', `falcon restore /root/shop /root/shop.backup ${where} && falcon up /root/shop`);
     await site.awaitBoot();
     await expectStored(t, site);

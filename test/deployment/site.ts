@@ -1,4 +1,4 @@
-/** README's deployment: two servers with libvirt and a witness, each with the package and the firewall of the manual. */
+/** README's deployment: two servers with libvirt and a cable between them, and a witness. Each has the package and the firewall of the manual. */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 
 import { guestAddress } from '../../cluster/demo/libvirt-host.js';
-import type { StatusRow } from '../../src/api/admin/status.js';
+import type { ReplicaStatus, StatusRow } from '../../src/api/admin/status.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { primaryOf } from '../../src/operations/replicas.js';
@@ -50,6 +50,7 @@ export class Site {
       site.keepJournals();
       return site.machines.stop();
     });
+    site.machines.addCable('h1', 'h2');
     const input = codeBlock('docs/operating/requirements.md', 'Network', 'nft');
     for (const name of hosts)
       execFileSync('ip', ['netns', 'exec', site.machines.spaceOf(name), 'nft', '-f', '-'], { input });
@@ -127,8 +128,23 @@ export class Site {
     if (!(await waitUntil(isProtected, { timeoutMs: patienceMs, everyMs: 1000 }))) throw new Error(said);
   }
 
-  async primary(): Promise<string> {
-    return primaryOf(JSON.parse(await this.on('h3', 'falcon status shop --json')) as StatusRow[])!.node;
+  async primary(): Promise<ReplicaStatus> {
+    return primaryOf(JSON.parse(await this.on('h3', 'falcon status shop --json')) as StatusRow[])!;
+  }
+
+  /** Until the servers replicate from that address of h2. */
+  awaitPath(from: string): Promise<void> {
+    const row = new RegExp(`^h2-h1 +${from.replaceAll('.', '\\.')} .* active`, 'm');
+    const isInUse = async (): Promise<boolean> => row.test(await this.on('h3', 'falcon status shop'));
+    return this.until(`the servers do not use ${from}`, isInUse);
+  }
+
+  /** What h1 sends on the servers' cable is lost, and the carrier stays. Returns the repair. */
+  cutCable(): () => void {
+    const qdisc = (...words: string[]): void =>
+      void execFileSync('tc', ['-n', this.machines.spaceOf('h1'), 'qdisc', ...words]);
+    qdisc('add', 'dev', 'cable0', 'root', 'pfifo', 'limit', '0');
+    return () => qdisc('delete', 'dev', 'cable0', 'root');
   }
 
   private keepJournals(): void {

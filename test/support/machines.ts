@@ -64,6 +64,7 @@ export class Machines {
   /** By machine, its file system's folders, the uppermost first. */
   private readonly layers: ReadonlyMap<string, readonly string[]>;
   private readonly running = new Map<string, ChildProcess>();
+  private readonly cabled = new Set<string>();
 
   private readonly shared: string | null;
 
@@ -154,10 +155,22 @@ export class Machines {
     await this.end(name, 'SIGKILL');
   }
 
-  /** Its cable. */
+  /** Joins two machines directly, as `cable0` with 10.0.0.1 and 10.0.0.2. */
+  addCable(one: string, other: string): void {
+    const pair = ['cable0', 'type', 'veth', 'peer', 'name', 'cable0', 'netns', this.spaceOf(other)];
+    execFileSync('ip', ['-n', this.spaceOf(one), 'link', 'add', ...pair]);
+    for (const [i, name] of [one, other].entries()) {
+      const input = `address add 10.0.0.${i + 1}/24 dev cable0\nlink set cable0 up\n`;
+      execFileSync('ip', ['-n', this.spaceOf(name), '-batch', '-'], { input });
+    }
+    this.cabled.add(one).add(other);
+  }
+
+  /** All its cables. */
   plug(name: string, state: 'up' | 'down'): void {
     const port = `p${this.names.indexOf(name)}`;
     execFileSync('ip', ['-n', this.spaceOf('lan'), 'link', 'set', port, state]);
+    if (this.cabled.has(name)) execFileSync('ip', ['-n', this.spaceOf(name), 'link', 'set', 'cable0', state]);
   }
 
   /** As an operator shuts it down. */
