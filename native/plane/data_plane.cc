@@ -117,7 +117,7 @@ int DataPlane::Rest() {
 
 void DataPlane::PollLease(Nanoseconds now) {
   if (gate_.Beat(now, decider_at_))
-    replication_.TellRound(gate_.round(), gate_.stretch(), gate_.RoundsInHalfLease(now));
+    replication_.TellRound(gate_.round(), gate_.stretch(), gate_.WitnessRest(now));
   if (gate_.Level()) return;
   gate_.Acknowledged(replication_.AcknowledgedRound(1));
   if (const uint32_t stretch = gate_.stretch(); stretch > 1)

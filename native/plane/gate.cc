@@ -77,10 +77,6 @@ bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   return true;
 }
 
-uint64_t Gate::RoundsInHalfLease(Nanoseconds now) const {
-  return std::max<Nanoseconds>((options_.lease / 2 - 1) / (next_heartbeat_ - now), 1);
-}
-
 void Gate::Acknowledged(uint64_t round, uint32_t stretch) {
   if (surrendered_ || round < first_countable_round_ || round_ - round >= kRounds) return;
   const Nanoseconds sent = round_sent_at_[round % kRounds];

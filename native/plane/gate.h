@@ -66,8 +66,11 @@ class Gate {
   [[nodiscard]] Nanoseconds unstretched_lease() const { return options_.lease; }
   [[nodiscard]] Nanoseconds lease_end() const { return lease_end_; }
   [[nodiscard]] Nanoseconds next_heartbeat() const { return next_heartbeat_; }
-  // After Beat: so many intervals take less than half of an unstretched lease; at least 1.
-  [[nodiscard]] uint64_t RoundsInHalfLease(Nanoseconds now) const;
+  // After Beat: if a witness has had a round within so long, the next one still reaches it within
+  // half of an unstretched lease.
+  [[nodiscard]] Nanoseconds WitnessRest(Nanoseconds now) const {
+    return options_.lease / 2 - (next_heartbeat_ - now);
+  }
   [[nodiscard]] bool idle() const { return sleep_ != 0; }
   [[nodiscard]] bool open() const { return open_; }
   [[nodiscard]] bool armed() const { return armed_; }

@@ -144,9 +144,9 @@ class Replication {
   [[nodiscard]] bool HasNews() const;
 
   // ---- heartbeats
-  // Peers are told this round with the next words. A witness is told only one of `witness_rounds`,
-  // as long as a majority acknowledges each in time.
-  void TellRound(uint64_t round, uint32_t stretch, uint64_t witness_rounds);
+  // Peers are told this round with the next words. While a majority acknowledges each round in
+  // time, a witness is told only one in every `witness_rest`.
+  void TellRound(uint64_t round, uint32_t stretch, Nanoseconds witness_rest);
   void SetWitness(bool witness) { witness_ = witness; }
   // The newest round that a quorum has acknowledged, this replica included.
   // Only members that wait at least `stretch` leases count.
@@ -195,7 +195,7 @@ class Replication {
   // side_channel.cc
   struct Beat;
   [[nodiscard]] bool IsBusy(Nanoseconds now);
-  void RepeatRound(uint64_t witness_rounds);
+  void RepeatRound();
   void EmitBeat(const PeerLink& peer, bool is_echo, uint64_t round, uint16_t stretch);
   void EmitUrgent(PeerId peer, std::span<const std::byte> message);
 
@@ -259,8 +259,10 @@ class Replication {
 
   // leading
   Op view_start_op_ = 0;
-  uint64_t round_ = 0;    // of the heartbeats that peers are told
-  uint16_t stretch_ = 1;  // of that round
+  uint64_t round_ = 0;          // of the heartbeats that peers are told
+  uint16_t stretch_ = 1;        // of that round
+  uint64_t witness_round_ = 0;  // the last one that witnesses were told, and when
+  Nanoseconds witness_round_at_ = 0;
   bool witness_ = false;
   bool time_commits_ = false;
   Nanoseconds committed_at_ = 0;

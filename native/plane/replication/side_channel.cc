@@ -57,13 +57,13 @@ void Replication::SendUrgent(PeerId id, std::span<const std::byte> message) {
 }
 
 // To the peers whose words lack the echo of the round before.
-void Replication::RepeatRound(uint64_t witness_rounds) {
+void Replication::RepeatRound() {
   const Nanoseconds now = clock_->Now();
   if (!IsBusy(now) || now < next_repeat_) return;
   for (const auto& peer : peers_) {
     if (peer == nullptr || !peer->up) continue;
-    const uint64_t due = peer->words.echo_round + (peer->IsWitness() ? witness_rounds : 1);
-    if (peer->words.echo_view == promised_view_ && due >= round_) continue;
+    const uint64_t before = peer->IsWitness() ? witness_round_ : round_ - 1;
+    if (peer->words.echo_view == promised_view_ && peer->words.echo_round >= before) continue;
     next_repeat_ = now + options_.gate.lease / kBeatsPerLease;
     EmitBeat(*peer, false, round_, stretch_);
   }

@@ -172,16 +172,20 @@ Awaits Replication::PrimaryAwaits() const {
   return words.leading_view == promised_view_ ? words.awaits : Awaits::kUnsaid;
 }
 
-void Replication::TellRound(uint64_t round, uint32_t stretch, uint64_t witness_rounds) {
+void Replication::TellRound(uint64_t round, uint32_t stretch, Nanoseconds witness_rest) {
   FALCON_CHECK(std::in_range<uint16_t>(stretch));
-  const bool spares_witnesses =
-      round % witness_rounds != 0 && stretch == stretch_ && AcknowledgedRound(stretch) == round_;
+  const Nanoseconds now = clock_->Now();
+  const bool spares_witnesses = now - witness_round_at_ < witness_rest && stretch == stretch_ &&
+                                AcknowledgedRound(stretch) == round_;
   round_ = round;
   stretch_ = static_cast<uint16_t>(stretch);
   for (auto& peer : peers_) {
     if (peer != nullptr && !(spares_witnesses && peer->IsWitness())) peer->words_dirty = true;
   }
-  RepeatRound(witness_rounds);
+  RepeatRound();
+  if (spares_witnesses) return;
+  witness_round_ = round;
+  witness_round_at_ = now;
 }
 
 uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
