@@ -202,7 +202,7 @@ export class Checkers {
     assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
     this.copies++;
     // A primary that the stream has stalled is behind its active backups. The frames that it lacks come with its state.
-    if (this.world.sim.checkpointCounts().stalls > 0 || this.world.forkedBoots.has(bootOpOf(node)))
+    if (this.world.sim.checkpointCounts().stalls > 0 || !this.histories.followsLog(bootOpOf(node)))
       this.histories.forget(node);
     if (isPassive(node)) return this.passive.joined(node, source);
     const who = `the copy on ${node.id} of the guest of ${source.node} as of op ${op}`;

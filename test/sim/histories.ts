@@ -5,7 +5,6 @@
  * frames before their commit. Once such frames were cut from a log, that boot's guests may differ, and only what clients
  * have seen binds: the answers, and the guest that serves. The same holds for a boot whose input has bypassed the log.
  */
-import { backupsOf } from '../../src/api/config/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import type { SimNode, World } from './world.js';
 
@@ -42,7 +41,8 @@ export class Histories {
 
   look(node: SimNode): void {
     const { bootOp, seen } = node;
-    if (backupsOf(this.world.config) === 'passive') this.bypassedBoots.add(bootOp);
+    const { vm } = this.world.config;
+    if (vm.kind === 'qemu' && vm.backups === 'passive') this.bypassedBoots.add(bootOp);
     // What a guest took before its end may be cut later, and its successor then lacks that.
     if (bootOp === 0 && this.ahead.get(node)?.length) this.forget(node);
     const before = this.last.get(node);
@@ -78,7 +78,7 @@ export class Histories {
     this.answered.set(keyOf(sample), digest);
   }
 
-  private followsLog(bootOp: number): boolean {
+  followsLog(bootOp: number): boolean {
     return !this.world.forkedBoots.has(bootOp) && !this.bypassedBoots.has(bootOp);
   }
 

@@ -16,9 +16,9 @@ const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs
 
 type Script = (drill: Drill, primary: SimNode) => Promise<boolean>;
 
-function whenIdle(name: string, script: Script, productionTiming = false): void {
+function whenIdle(name: string, script: Script, { productionTiming = false, logsInput = false } = {}): void {
   void t.test(name, async (t) => {
-    for (const backups of ['passive', 'active'] as const) {
+    for (const backups of [logsInput ? 'auto' : 'passive', 'active'] as const) {
       const drill = new Drill(scriptedPlan(1, [], { backups, productionTiming }).world);
       try {
         await drill.until('the VM does not boot', () => drill.tolerated > 0);
@@ -54,7 +54,7 @@ whenIdle('only checkpoints without a flush let the images go unrecorded', async 
 });
 
 /** Only with production timing is a sleep longer than the lease. */
-const whenAsleep = (name: string, script: Script): void => whenIdle(name, script, true);
+const whenAsleep = (name: string, script: Script): void => whenIdle(name, script, { productionTiming: true });
 
 whenAsleep('a stall of 120 ms causes no election', async (drill, primary) => {
   primary.paused = true;
@@ -153,16 +153,20 @@ whenIdle('frames that the guest ignores wake nobody', async (drill) => {
   return true;
 });
 
-whenIdle('a renewal of the in-sync set leaves the backups at their slow rate', async (drill, primary) => {
-  const backup = drill.backups[0]!;
-  const { pace } = backup.engine!;
-  const { roster } = backup.engine!.vm;
-  const before = roster.inSync.current!.count;
-  const frame = requestFrame(1, 100);
-  frame.set(otherEthertype, 12);
-  await drill.until('the set is not renewed', () => {
-    drill.world.sim.inject(primary.id, frame);
-    return roster.inSync.current!.count > before;
-  });
-  return drill.pass(50, () => pace.restMs > bounds.tickMs);
-});
+whenIdle(
+  'a renewal of the in-sync set leaves the backups at their slow rate',
+  async (drill, primary) => {
+    const backup = drill.backups[0]!;
+    const { pace } = backup.engine!;
+    const { roster } = backup.engine!.vm;
+    const before = roster.inSync.current!.count;
+    const frame = requestFrame(1, 100);
+    frame.set(otherEthertype, 12);
+    await drill.until('the set is not renewed', () => {
+      drill.world.sim.inject(primary.id, frame);
+      return roster.inSync.current!.count > before;
+    });
+    return drill.pass(50, () => pace.restMs > bounds.tickMs);
+  },
+  { logsInput: true },
+);
