@@ -23,8 +23,8 @@ struct GsoHeader {
 };
 
 // Opens (and makes, if it is not there) the tap `name` of this network namespace: one queue, whole
-// Ethernet frames, not blocking. With `gso` a GsoHeader precedes each frame; those that are read
-// are still wire-sized and have their checksums. Errors: TAP_OPEN.
+// Ethernet frames, not blocking. With `gso` a GsoHeader precedes each frame. Those that are read
+// are wire-sized and have their checksums until QEMU turns the tap's offloads on. Errors: TAP_OPEN.
 Status OpenTap(const std::string& name, bool gso, UniqueFd* tap);
 // The same for an open /dev/net/tun. One that is attached to this tap stays as it is.
 Status AttachTap(int tap, const std::string& name, bool gso);

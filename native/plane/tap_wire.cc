@@ -5,12 +5,29 @@
 
 #include <array>
 #include <cerrno>
+#include <cstring>
 
 #include "vm/packet/cards.h"
 #include "vm/packet/large_frame.h"
 #include "vm/rings/ring_layout.h"
 
 namespace falcon {
+namespace {
+
+// Does what QEMU does to a frame that it reads (native/qemu/net/falcon-offload.c), so that equal
+// frames are equal in the log and in a backup's pool. Returns the frame's length.
+size_t Complete(const GsoHeader& header, std::span<std::byte> room, size_t bytes) {
+  const size_t field = size_t{header.checksum_start} + header.checksum_offset;
+  if ((header.flags & GsoHeader::kNeedsChecksum) != 0 && field + sizeof(uint16_t) <= bytes) {
+    const uint16_t sum = FoldSum(SumBytes(room.first(bytes).subspan(header.checksum_start)));
+    const auto checksum = static_cast<uint16_t>(sum == UINT16_MAX ? sum : ~sum);
+    std::memcpy(&room[field], &checksum, sizeof checksum);
+  }
+  const bool is_large = header.type == GsoHeader::kTcp4 || header.type == GsoHeader::kTcp6;
+  return is_large ? AppendMss(room, bytes, header.segment_bytes) : bytes;
+}
+
+}  // namespace
 
 TapWire::TapWire(const std::vector<UniqueFd>* taps, bool gso)
     : taps_(taps),
@@ -89,7 +106,11 @@ Frame TapWire::Read() {
     const size_t card = next_++ % taps_->size();
     const ssize_t got = read((*taps_)[card].get(), read_.data(), read_.size());
     if (got < static_cast<ssize_t>(header_bytes_ + kEthernetHeaderBytes)) continue;
-    const Frame frame = Frame(read_).first(static_cast<size_t>(got)).subspan(header_bytes_);
+    GsoHeader header{};
+    if (header_bytes_ != 0) std::memcpy(&header, read_.data(), sizeof header);
+    const auto room = std::span(read_).subspan(header_bytes_);
+    const Frame frame =
+        room.first(Complete(header, room, static_cast<size_t>(got) - header_bytes_));
     // Only this side says which NIC a frame is of.
     if (Load16(frame, kMacsBytes) == kEtherCard) continue;
     return card == 0 ? frame : TagFrame(frame, card, tagged_);

@@ -35,7 +35,7 @@ struct FlowOptions {
   size_t max_fragmented = 64;                // packets whose fragments wait for each other
   size_t retain_bytes_per_flow = 256 << 10;  // output that the client has not acknowledged
   size_t retain_bytes = 16 << 20;            // of all flows
-  size_t hold_bytes_per_flow = 512 << 10;    // input that this guest has not acknowledged
+  size_t hold_bytes_per_flow = 2 << 20;      // input that this guest has not acknowledged
   size_t hold_bytes = 32 << 20;              // of all flows
   // How long this guest may take to answer a SYN that the primary's guest has answered. A service
   // to which many connect at once lets some wait, and lets others wait on each replica.

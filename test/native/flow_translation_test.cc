@@ -81,6 +81,9 @@ TEST(the_window_on_the_wire_is_no_larger_than_what_replicas_can_hold) {
   small.Open(7000);
   small.FromGuest(small.Guest(1, 1, kTcpAck, {}, 65535));
   CHECK(Last(small.sink.wire).window == (32 << 10) / 4);
+  small.sink.wide_windows = true;
+  small.FromGuest(small.Guest(1, 1, kTcpAck, "12345", 65535));
+  CHECK(Last(small.sink.wire).window == (64 << 10) / 4);
 }
 
 TEST(an_implausible_acknowledgement_in_the_log_moves_nothing) {

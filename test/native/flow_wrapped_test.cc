@@ -4,6 +4,7 @@
 #include "flow_fixture.h"
 #include "flow_fuzz_frames.h"
 #include "vm/lan/ingress_pool.h"
+#include "vm/packet/large_frame.h"
 
 namespace falcon::test {
 namespace {
@@ -185,6 +186,43 @@ TEST(a_segment_larger_than_the_guest_takes_comes_in_several) {
       next += p.SeqLength();
     }
     CHECK(text == Letters(5000));
+  }
+}
+
+// What a replica's guest gets of a large frame with 5,000 bytes and an MSS of 1,000.
+std::vector<Bytes> DeliveredOfLargeFrame(bool v6, bool guest_takes_it, uint8_t flags) {
+  Replica r(9000);
+  r.v6 = v6;
+  r.sink.large_frames = guest_takes_it;
+  r.Open(500);
+  Say say{.v6 = v6, .seq = kClientIss + 1, .ack = 501, .payload = Text(Letters(5000))};
+  say.flags = flags;
+  Bytes large = Make(say);
+  const size_t bytes = large.size();
+  large.resize(bytes + 64);
+  large.resize(AppendMss(large, bytes, 1000));
+  for (const Bytes& proposed : Proposed(&r, {large})) r.Deliver(proposed);
+  std::string text;
+  for (const Bytes& frame : r.sink.guest) {
+    CHECK(ParseFrame(frame).ack == 9001);
+    text += PayloadText(frame);
+  }
+  CHECK(text == Letters(5000));
+  return r.sink.guest;
+}
+
+TEST(a_large_frame_is_translated_whole_for_a_guest_that_takes_it) {
+  for (const bool v6 : {false, true}) {
+    const auto frames = DeliveredOfLargeFrame(v6, true, kTcpAck | kTcpPsh);
+    REQUIRE(frames.size() == 1);
+    CHECK(MssOf(frames[0]) == 1000);
+  }
+}
+
+TEST(a_large_frame_is_cut_at_its_mss_for_other_guests_and_with_special_flags) {
+  for (const bool v6 : {false, true}) {
+    CHECK(DeliveredOfLargeFrame(v6, false, kTcpAck).size() == 5);
+    CHECK(DeliveredOfLargeFrame(v6, true, kTcpAck | kTcpFin).size() == 5);
   }
 }
 

@@ -20,8 +20,12 @@ struct RecordingSink : FlowSink {
   std::vector<Bytes> guest, wire;
   size_t at_once = 0;  // of `wire`, those that did not wait
   Nanoseconds busy = 0;
+  bool large_frames = false;
+  bool wide_windows = false;
 
   [[nodiscard]] Nanoseconds GuestBusy() override { return busy; }
+  [[nodiscard]] bool TakesLargeFrames(size_t /*card*/) const override { return large_frames; }
+  [[nodiscard]] bool AllowsWideWindows() const override { return wide_windows; }
   bool ToGuest(Frame frame) override {
     if (guest_full) return false;
     Record(frame, &guest);

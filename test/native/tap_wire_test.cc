@@ -2,6 +2,7 @@
 // through a bridge to a tap without offloads.
 #include "plane/tap_wire.h"
 
+#include <linux/if_tun.h>
 #include <linux/sockios.h>
 #include <net/if.h>
 #include <netinet/in.h>
@@ -46,6 +47,11 @@ class Lan {
     Plug("vm0", gso, &taps_.emplace_back());
     Plug("vm1", gso, &taps_.emplace_back());
     Plug("client", false, &client_.emplace_back());
+  }
+
+  // As QEMU does for a guest with receive offloads.
+  void EnableOffloads(size_t nic) {
+    CHECK(ioctl(taps_[nic].get(), TUNSETOFFLOAD, TUN_F_CSUM | TUN_F_TSO4 | TUN_F_TSO6) == 0);
   }
 
   [[nodiscard]] static bool missing() { return !SkipReason().empty(); }
@@ -311,6 +317,23 @@ TEST(a_tap_without_gso_takes_each_segment) {
   lan.Burst(frames);
   CHECK(lan.Receive(frames.size()) == frames);
   CHECK(Lan::Writes() == frames.size());
+}
+
+TEST(a_tap_with_offloads_yields_a_large_frame_with_its_checksum) {
+  for (const Say& say : {Say{}, Say{.v6 = true}}) {
+    Lan lan;
+    if (Lan::missing()) return;
+    lan.EnableOffloads(0);
+    // The bridge floods what the other NIC sends.
+    Bytes tagged(UINT16_MAX);
+    const Bytes large = LargeFrameOf(Response(20, say));
+    CHECK(lan.wire.Write(TagFrame(large, 1, tagged)));
+    const Frames read = lan.Receive(1, true);
+    REQUIRE(read.size() == 1);
+    CHECK(read[0].size() == large.size());
+    CHECK(MssOf(read[0]) == kMss);
+    CHECK(TcpChecksumsAreRight(read[0], ParseFrame(read[0])));
+  }
 }
 
 TEST(frames_are_read_without_the_header) {

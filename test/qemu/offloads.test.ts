@@ -162,6 +162,18 @@ void t.test('consecutive segments reach the guest as one frame', { skip }, async
   t.same(shown(await received()), shown(parts.map((part) => offloaded(part, MSS))), 'of at most 64 KiB');
 });
 
+void t.test('a large frame of the deliver ring reaches the guest whole', { skip }, async (t) => {
+  const { nic, queue, received } = await start(t);
+  await nic.addReceiveBuffers(8);
+  const trailer = Buffer.from('LGSO\0\0\0\0');
+  trailer.writeUInt32LE(MSS, 4);
+  for (const ipv6 of [false, true]) {
+    const segment = { ipv6, seq: 7, flags: ack | psh, bytes: 40 * MSS + 33 };
+    await queue([Buffer.concat([onWire(segment), trailer])]);
+    t.same(shown(await received()), shown([offloaded(segment, MSS)]));
+  }
+});
+
 void t.test('segments that differ in more than their place are not merged', { skip }, async (t) => {
   const { nic, queue, received } = await start(t);
   await nic.addReceiveBuffers(32);

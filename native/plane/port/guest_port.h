@@ -67,6 +67,8 @@ class GuestPort final : private FlowSink {
   void SetBuiltin(BuiltinService* builtin) { builtin_ = builtin; }
   // Its QEMU's; 0: it has none.
   void SetProcess(pid_t process) { use_.Watch(process); }
+  [[nodiscard]] const ProcessUse& process_use() const { return use_; }
+  [[nodiscard]] uint64_t frames_out() const { return frames_out_; }
   [[nodiscard]] LanProbe& lan() { return lan_; }
   [[nodiscard]] Op boot_op() const { return boot_op_; }
   [[nodiscard]] bool running() const { return guest_ == GuestMode::kRunning; }
@@ -87,6 +89,7 @@ class GuestPort final : private FlowSink {
   void AdmitInput(bool admit) { admit_input_ = admit; }
   // A member of an older release expects every frame in the log.
   void RequireLoggedInput(bool required) { log_required_ = required; }
+  void AllowWideWindows(bool allowed) { wide_windows_ = allowed; }
   void HoldInput(bool hold) { input_held_ = hold; }
   // The guest has taken all input up to the start of this view.
   [[nodiscard]] bool CaughtUp() const;
@@ -173,12 +176,18 @@ class GuestPort final : private FlowSink {
  private:
   // FlowSink
   bool ToGuest(Frame frame) override { return deliver_.Push(frame); }
+  [[nodiscard]] bool TakesLargeFrames(size_t card) const override {
+    return checkpoints_.TakesLargeFrames(card);
+  }
   void ToWire(Frame frame) override;
   void ToWireAtOnce(Frame frame) override;
   void Said(const OutputMark& mark, uint32_t slot, uint16_t port) override {
     commit_->Marked(mark, slot, port);
   }
   [[nodiscard]] bool WantsMarks() const override { return commit_->WantsMarks(); }
+  [[nodiscard]] bool AllowsWideWindows() const override {
+    return wide_windows_ && commit_ != nullptr && !commit_->WantsMarks();
+  }
   [[nodiscard]] Nanoseconds GuestBusy() override {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }
@@ -309,6 +318,7 @@ class GuestPort final : private FlowSink {
 
   InputQueue queue_;
   bool log_required_ = false;
+  bool wide_windows_ = false;
   uint64_t unlogged_frames_ = 0;
 
   InputBatch batch_;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "vm/packet/large_frame.h"
 #include "vm/packet/packet.h"
 
 namespace falcon {
@@ -18,7 +19,8 @@ constexpr Nanoseconds kLongestBulkWait = 4 * kMillisecond;
 
 void InputBatch::Add(Frame frame, Nanoseconds now) {
   const Packet packet = ParseFrame(frame);
-  const bool tcp = packet.kind == PacketKind::kTcp;
+  // A large frame is a batch already.
+  const bool tcp = packet.kind == PacketKind::kTcp && MssOf(frame) == 0;
   const bool unpushed = tcp && packet.flags == kTcpAck;
   // With segmentation offload a sender sets PSH at the end of each burst, also within a message.
   const bool full =

@@ -14,6 +14,7 @@
 #include "net/checksum.h"
 #include "net/eth.h"
 #include "qemu/bswap.h"
+#include "net/falcon-checkpoint-layout.h"
 #include "falcon-offload.h"
 #include "falcon-ring.h"
 
@@ -82,14 +83,44 @@ static bool tcp_continues(const FalconGro *gro, const uint8_t *next)
            same(gro, next, tcp + FALCON_TCP_URGENT, gro->at.payload);
 }
 
+static bool takes_large(const FalconGro *gro, const FalconOffloads *offloads)
+{
+    return gro->at.ipv6 ? offloads->guest_tso6 : offloads->guest_tso4;
+}
+
+/* falcond has verified its checksums. */
+static bool begin_large(FalconGro *gro, const FalconOffloads *offloads)
+{
+    FalconLargeFrame trailer;
+    size_t size = gro->size - sizeof(trailer);
+
+    if (gro->size < FALCON_LARGE_FRAME_MSS_MIN) {
+        return false;
+    }
+    memcpy(&trailer, gro->frame + size, sizeof(trailer));
+    if (trailer.magic != FALCON_LARGE_FRAME_MAGIC ||
+        trailer.mss < FALCON_LARGE_FRAME_MSS_MIN ||
+        !falcon_find_tcp_data(&gro->at, gro->frame, size)) {
+        return false;
+    }
+    gro->size = size;
+    gro->mss = trailer.mss;
+    /* It may have waited in the ring while the guest turned the offload off. */
+    if (takes_large(gro, offloads)) {
+        gro->count = DIV_ROUND_UP(size - gro->at.payload, gro->mss);
+    }
+    return true;
+}
+
 void falcon_gro_begin(FalconGro *gro, const FalconOffloads *offloads,
                       uint8_t *frame, size_t size)
 {
     *gro = (FalconGro) { .frame = frame, .size = size, .count = 1 };
-    if (falcon_find_tcp_data(&gro->at, frame, size) &&
+    if (!begin_large(gro, offloads) &&
+        falcon_find_tcp_data(&gro->at, frame, size) &&
         !is_pushed(&gro->at, frame)) {
         gro->mss = size - gro->at.payload;
-        gro->open = gro->at.ipv6 ? offloads->guest_tso6 : offloads->guest_tso4;
+        gro->open = takes_large(gro, offloads);
     }
 }
 

@@ -5,8 +5,8 @@
  *
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
- * The rings carry plain frames, whether or not the tap has a virtio-net header.
- * So the net client answers the NIC in the tap's place.
+ * The rings carry no virtio-net header, whether or not the tap has one.  So the
+ * net client answers the NIC in the tap's place.
  */
 
 #include "qemu/osdep.h"
@@ -15,6 +15,7 @@
 #include "qemu/bswap.h"
 #include "falcon-compat.h"
 #include "falcon-offload.h"
+#include "falcon-port.h"
 
 #define IP4_PLAIN 0x45          /* version 4, no options */
 
@@ -36,6 +37,7 @@ static void set_offload(NetClientState *nc, int csum, int tso4, int tso6,
 
     offloads->guest_tso4 = csum && tso4;
     offloads->guest_tso6 = csum && tso6;
+    falcon_publish_offloads(container_of(offloads, FalconPort, offloads));
 }
 
 #if QEMU_VERSION_MAJOR < 10
@@ -127,6 +129,39 @@ uint32_t falcon_checksum_add(size_t size, uint8_t *bytes)
         sum = (sum & UINT16_MAX) + (sum >> 16);
     }
     return be16_to_cpu(sum) + net_checksum_add(size, bytes);
+}
+
+bool falcon_complete_checksum(const struct virtio_net_hdr *hdr, uint8_t *frame,
+                              size_t size)
+{
+    size_t start = hdr->csum_start;
+    size_t field = start + hdr->csum_offset;
+    uint32_t sum;
+
+    if (field + sizeof(uint16_t) > size) {
+        return false;
+    }
+    sum = falcon_checksum_add(size - start, frame + start);
+    stw_be_p(frame + field, net_checksum_finish_nozero(sum));
+    return true;
+}
+
+size_t falcon_complete_input(const struct virtio_net_hdr *hdr, uint8_t *frame,
+                             size_t size)
+{
+    FalconLargeFrame trailer = { FALCON_LARGE_FRAME_MAGIC, hdr->gso_size };
+
+    if (hdr->flags & VIRTIO_NET_HDR_F_NEEDS_CSUM) {
+        falcon_complete_checksum(hdr, frame, size);
+    }
+    /* Without a trailer falcond cuts it as it does a reassembled segment. */
+    if ((hdr->gso_type != VIRTIO_NET_HDR_GSO_TCPV4 &&
+         hdr->gso_type != VIRTIO_NET_HDR_GSO_TCPV6) ||
+        trailer.mss < FALCON_LARGE_FRAME_MSS_MIN || size > UINT16_MAX) {
+        return size;
+    }
+    memcpy(frame + size, &trailer, sizeof(trailer));
+    return size + sizeof(trailer);
 }
 
 void falcon_set_ip_length(uint8_t *frame, const FalconTcpLayout *at,

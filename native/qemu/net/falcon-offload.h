@@ -6,10 +6,10 @@
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
  * The guest pays for each frame, so it exchanges TCP data with its NIC in
- * frames of up to 64 KiB, behind a virtio-net header.  The rings, the log and
- * the tap still carry what a wire would: the port cuts large frames on their
- * way out, and merges consecutive segments on their way in.  The exception is
- * TCP output that no backup compares, which falcond may ask to get whole.
+ * frames of up to 64 KiB, behind a virtio-net header.  A large frame from the
+ * tap stays whole, and the port merges consecutive segments on their way in.
+ * On their way out it cuts large frames, except TCP output that no backup
+ * compares, which falcond may ask to get whole.
  */
 
 #ifndef NET_FALCON_OFFLOAD_H
@@ -81,6 +81,20 @@ size_t falcon_addresses_at(const FalconTcpLayout *at);
 /* As net_checksum_add(), which goes byte by byte. */
 uint32_t falcon_checksum_add(size_t size, uint8_t *bytes);
 
+/*
+ * The sender has left the sum of the pseudo-header in the checksum field.
+ * Returns false if @hdr does not fit the frame.
+ */
+bool falcon_complete_checksum(const struct virtio_net_hdr *hdr, uint8_t *frame,
+                              size_t size);
+
+/*
+ * Give a frame from the tap its checksum and, if it is large, its
+ * FalconLargeFrame.  Returns its size.
+ */
+size_t falcon_complete_input(const struct virtio_net_hdr *hdr, uint8_t *frame,
+                             size_t size);
+
 /* Store in the IP header of @frame that it has @size bytes. */
 void falcon_set_ip_length(uint8_t *frame, const FalconTcpLayout *at,
                           size_t size);
@@ -127,7 +141,7 @@ typedef struct FalconGro {
     bool open;                  /* another one may follow */
 } FalconGro;
 
-/* @frame has room for FALCON_FRAME_MAX_BYTES bytes. */
+/* @frame has room for FALCON_FRAME_MAX_BYTES bytes.  It may be large already. */
 void falcon_gro_begin(FalconGro *gro, const FalconOffloads *offloads,
                       uint8_t *frame, size_t size);
 

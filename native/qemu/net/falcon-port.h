@@ -78,6 +78,9 @@ void falcon_lose_falcond(void);
 /* Give the ports these connections, in the order of their creation. */
 void falcon_reattach(const FalconConnection *conns, int count);
 
+/* The tap and falcond pass large frames exactly if the guest takes them. */
+void falcon_publish_offloads(FalconPort *port);
+
 /* Before a second look at a ring and going to sleep. */
 void falcon_arm(uint32_t *waiting);
 

@@ -27,22 +27,6 @@ enum {
     FRAGMENT_BYTES = 8,
 };
 
-/* The guest has left the sum of the pseudo-header in the checksum field. */
-static bool complete_checksum(const struct virtio_net_hdr *hdr, uint8_t *frame,
-                              size_t size)
-{
-    size_t start = hdr->csum_start;
-    size_t field = start + hdr->csum_offset;
-    uint32_t sum;
-
-    if (field + sizeof(uint16_t) > size) {
-        return false;
-    }
-    sum = falcon_checksum_add(size - start, frame + start);
-    stw_be_p(frame + field, net_checksum_finish_nozero(sum));
-    return true;
-}
-
 /* Where the header behind the VLAN tags begins; 0 if it is not of @type. */
 static size_t find_ip(const uint8_t *frame, size_t size, uint16_t type)
 {
@@ -110,7 +94,7 @@ static bool plan_fragments(FalconTso *tso, const struct virtio_net_hdr *hdr)
     at->payload = at->tcp;
     tso->mss = ROUND_DOWN(tso->mss, FRAGMENT_UNIT);
     return tso->mss && (!at->ipv6 || at->tcp == at->ip + FALCON_IP6_BYTES) &&
-           complete_checksum(hdr, tso->frame, tso->size);
+           falcon_complete_checksum(hdr, tso->frame, tso->size);
 }
 
 static size_t header_bytes(const FalconTso *tso)
@@ -132,7 +116,7 @@ bool falcon_tso_begin(FalconTso *tso, const struct virtio_net_hdr *hdr,
     tso->mss = 0;
     tso->count = 1;
     if (type == VIRTIO_NET_HDR_GSO_NONE) {
-        return !partial || complete_checksum(hdr, frame, size);
+        return !partial || falcon_complete_checksum(hdr, frame, size);
     }
     tso->mss = hdr->gso_size;
     if (!choose_cut(tso, type) || !partial || !tso->mss ||

@@ -26,6 +26,8 @@
  */
 
 #include "qemu/osdep.h"
+#include <net/if.h>
+#include <sys/ioctl.h>
 #include "block/aio.h"
 #include "migration/falcon-checkpoint.h"
 #include "net/eth.h"
@@ -45,6 +47,7 @@
 #include "falcon-guard.h"
 #include "falcon-port.h"
 #include "falcon-ring.h"
+#include "tap-linux.h"
 #include "tap_int.h"
 #include "trace.h"
 
@@ -215,12 +218,18 @@ bool falcon_ingress_ready(FalconPort *port)
 }
 
 /* Reads are the main loop's largest cost under load, and need no lock. */
-ssize_t falcon_read_tap(int fd, uint8_t *buf, int size)
+ssize_t falcon_read_tap(int fd, uint8_t *buf, int hdr_len)
 {
+    struct virtio_net_hdr hdr;
     ssize_t len;
 
     bql_unlock();
-    len = tap_read_packet(fd, buf, size);
+    len = tap_read_packet(fd, buf, NET_BUFSIZE);
+    if (hdr_len && len > hdr_len) {
+        memcpy(&hdr, buf, sizeof(hdr));
+        len = hdr_len + falcon_complete_input(&hdr, buf + hdr_len,
+                                              len - hdr_len);
+    }
     bql_lock();
     return len;
 }
@@ -287,6 +296,8 @@ static size_t falcon_deliver_merge(FalconPort *port)
     size_t size;
 
     falcon_gro_begin(&gro, &port->offloads, port->frame, port->frame_bytes);
+    port->frame_bytes = gro.size;
+    falcon_batch_note_input(port);
     /* A corrupt record is reported when it is the oldest. */
     while (gro.open &&
            falcon_ring_peek_next(&port->deliver, port->scratch, &size) ==
@@ -304,14 +315,16 @@ static ssize_t falcon_send_to_nic(FalconPort *port)
     const uint8_t *buf = port->frame;
     size_t size = port->frame_bytes;
 
-    falcon_batch_note_input(port);
     if (port->offloads.enabled) {
         buf = (const uint8_t *)port + offsetof(FalconPort, hdr);
         size = sizeof(port->hdr) + falcon_deliver_merge(port);
-    } else if (net_peer_needs_padding(port->nc) &&
-               eth_pad_short_frame(min_pkt, &min_pktsz, buf, size)) {
-        buf = min_pkt;
-        size = min_pktsz;
+    } else {
+        falcon_batch_note_input(port);
+        if (net_peer_needs_padding(port->nc) &&
+            eth_pad_short_frame(min_pkt, &min_pktsz, buf, size)) {
+            buf = min_pkt;
+            size = min_pktsz;
+        }
     }
     return qemu_send_packet_async(port->nc, buf, size,
                                   falcon_deliver_completed);
@@ -444,6 +457,26 @@ static void falcon_init_ring(FalconPort *port, FalconRingEnd *end, int index,
                      producer);
 }
 
+void falcon_publish_offloads(FalconPort *port)
+{
+    /* The tap delivers large frames only of an IP version that is listed. */
+    unsigned long versions = (port->offloads.guest_tso4 ? TUN_F_TSO4 : 0) |
+                             (port->offloads.guest_tso6 ? TUN_F_TSO6 : 0);
+    bool takes = versions != 0;
+    unsigned long flags = takes ? TUN_F_CSUM | versions : 0;
+    int fd = tap_get_fd(port->nc);
+    struct ifreq request = { };
+
+    if (port->released) {
+        return;
+    }
+    qatomic_set(&port->conn.checkpoint->takes_large_frames, takes);
+    /* If either fails, the tap's frames stay as they are. */
+    if (!ioctl(fd, TUNGETIFF, &request) && (request.ifr_flags & IFF_VNET_HDR)) {
+        ioctl(fd, TUNSETOFFLOAD, flags);
+    }
+}
+
 static void falcon_use_connection(FalconPort *port)
 {
     falcon_init_ring(port, &port->ingress, FALCON_RING_INGRESS, "ingress",
@@ -451,6 +484,7 @@ static void falcon_use_connection(FalconPort *port)
     falcon_init_ring(port, &port->deliver, FALCON_RING_DELIVER, "deliver",
                      false);
     falcon_init_ring(port, &port->egress, FALCON_RING_EGRESS, "egress", true);
+    falcon_publish_offloads(port);
     if (port->conn.staging.capacity) {
         falcon_checkpoint_attach(&port->conn);
     }

@@ -44,11 +44,12 @@ void falcon_detach(FalconPort *port);
 bool falcon_ingress_ready(FalconPort *port);
 
 /*
- * Read one frame from the tap @fd.  The big QEMU lock is released meanwhile, so
- * a vCPU or the migration thread may run.  Neither frees a port that is
- * reading, and neither takes room in its ingress ring.
+ * Read one frame from the tap @fd into NET_BUFSIZE bytes, behind its virtio-net
+ * header of @hdr_len, and give it the form that the ingress ring has.  The big
+ * QEMU lock is released meanwhile, so a vCPU or the migration thread may run.
+ * Neither frees a port that is reading, and neither takes room in its ring.
  */
-ssize_t falcon_read_tap(int fd, uint8_t *buf, int size);
+ssize_t falcon_read_tap(int fd, uint8_t *buf, int hdr_len);
 
 /*
  * Pass a frame that the network sent to falcond.  Only allowed after

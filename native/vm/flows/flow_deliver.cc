@@ -1,4 +1,6 @@
 // Frames of the log on their way to this replica's guest.
+#include <algorithm>
+
 #include "vm/flows/flow_engine.h"
 
 namespace falcon {
@@ -181,7 +183,9 @@ bool FlowEngine::PlausibleAck(const Flow& flow, Seq ack) const {
 // elsewhere (RFC 9293, 3.10.7.4); whoever forges one has to guess both numbers. Judged by the log
 // alone.
 bool FlowEngine::InPlace(const Flow& flow, Seq seq) const {
-  const auto reach = static_cast<int32_t>(options_.hold_bytes_per_flow);
+  // Every release must judge alike, and a wider reach would be easier to guess.
+  constexpr size_t kReachBytes = 512 << 10;
+  const auto reach = static_cast<int32_t>(std::min(options_.hold_bytes_per_flow, kReachBytes));
   const int32_t distance = SeqDistance(flow.input.next(), seq);
   return distance >= -reach - kWindowSlackBytes && distance <= reach;
 }

@@ -207,6 +207,7 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] bool GatherFromGuest(Frame frame, const Packet& packet, Nanoseconds now);
   // A segment that may be larger than the guest's network card takes.
   [[nodiscard]] bool SegmentsToGuest(Frame frame, const Packet& packet, const Flow* flow);
+  [[nodiscard]] bool CutForGuest(Frame frame, const Packet& packet, size_t most);
   // ICMP errors about a segment that the guest has sent, or a client. What is no error about a flow
   // comes back as it is.
   [[nodiscard]] Frame TranslateErrorToGuest(Frame frame, const Packet& packet);

@@ -389,11 +389,15 @@ uint16_t FlowEngine::WidenedWindow(const Flow& flow, uint16_t window, Seq behind
   return static_cast<uint16_t>(std::min<uint64_t>(wide, UINT16_MAX));
 }
 
-// The client may not have more on its way than every replica can hold for its guest.
+// The client may not have more on its way than every replica can hold for its guest. An active
+// backup's guest may lag by another window, and releases before protocol 13 hold 512 KiB.
 uint16_t FlowEngine::WindowForWire(const Flow& flow, uint16_t window) const {
   // Until the guest has answered, its scale is not known.
   const uint8_t scale = flow.GuestScale();
-  const size_t most = std::max<size_t>(1, (options_.hold_bytes_per_flow / 2) >> scale);
+  constexpr size_t kNarrowBytes = 256 << 10;
+  const size_t held = options_.hold_bytes_per_flow;
+  const size_t bytes = sink_->AllowsWideWindows() ? held : std::min(held / 2, kNarrowBytes);
+  const size_t most = std::max<size_t>(1, bytes >> scale);
   return static_cast<uint16_t>(std::min<size_t>(window, most));
 }
 

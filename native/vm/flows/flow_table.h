@@ -44,6 +44,8 @@ class FlowSink {
   // To this replica's own guest. Returns false if the deliver ring is full: the table keeps what it
   // may (held input) or counts it as dropped_to_guest.
   virtual bool ToGuest(Frame frame) = 0;
+  // The guest's NIC with this number takes large frames (vm/packet/large_frame.h).
+  [[nodiscard]] virtual bool TakesLargeFrames(size_t /*card*/) const { return false; }
   // To the network, in wire space; the caller decides by role, lease and gate whether it leaves.
   virtual void ToWire(Frame frame) = 0;
   // The same for a frame that tells nothing of the guest's state that was not told before:
@@ -53,6 +55,8 @@ class FlowSink {
   virtual void Said(const OutputMark& /*mark*/, uint32_t /*slot*/, uint16_t /*port*/) {}
   // False: no other guest's output is compared with this one's, and Said is not called.
   [[nodiscard]] virtual bool WantsMarks() const { return true; }
+  // No backup is active, and each holds as much of a connection's input as this replica does.
+  [[nodiscard]] virtual bool AllowsWideWindows() const { return false; }
   // How long the guest has been at work, in all, or has waited for a processor; negative: not
   // known. Seldom asked.
   [[nodiscard]] virtual Nanoseconds GuestBusy() { return -1; }

@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "vm/flows/flow_engine.h"
+#include "vm/packet/large_frame.h"
 #include "vm/packet/quote.h"
 
 namespace falcon {
@@ -50,6 +51,10 @@ bool FlowEngine::GatherFromGuest(Frame frame, const Packet& packet, Nanoseconds 
 }
 
 bool FlowEngine::SegmentsToGuest(Frame frame, const Packet& packet, const Flow* flow) {
+  if (const size_t mss = MssOf(frame); mss != 0 && !packet.Has(kTcpSyn)) {
+    const bool whole = MayStayWhole(frame, packet) && sink_->TakesLargeFrames(CardOf(frame));
+    return whole ? ToGuest(frame) : CutForGuest(frame, packet, mss);
+  }
   const size_t uncut = flow == nullptr ? options_.mtu : kEthernetPacketBytes;
   if (packet.end - packet.link_bytes <= uncut || packet.Has(kTcpSyn) ||
       IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())))
@@ -61,7 +66,10 @@ bool FlowEngine::SegmentsToGuest(Frame frame, const Packet& packet, const Flow* 
   // Only a guest with larger frames announces more than an ordinary one could.
   const bool jumbo = announced > kEthernetPacketBytes;
   const size_t most = jumbo ? announced : std::min(announced, ordinary);
-  if (packet.PayloadBytes() <= most) return ToGuest(frame);
+  return packet.PayloadBytes() <= most ? ToGuest(frame) : CutForGuest(frame, packet, most);
+}
+
+bool FlowEngine::CutForGuest(Frame frame, const Packet& packet, size_t most) {
   for (size_t from = 0; from < packet.PayloadBytes(); from += most) {
     const size_t bytes = std::min(most, packet.PayloadBytes() - from);
     if (!ToGuest(part().first(CutSegment(frame, packet, from, bytes, part())))) return false;

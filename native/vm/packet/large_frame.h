@@ -1,7 +1,8 @@
-// A TCP frame that the guest has left to its NIC to segment, and that stays whole up to the tap.
+// A TCP frame that stands for several segments, and stays whole between the tap and the guest.
 //
 // A FalconLargeFrame (vm/rings/checkpoint_layout.h) follows its IP packet, where any parser takes
-// it for padding. Its TCP checksum is not filled in.
+// it for padding. Its TCP checksum is filled in only on the way to the guest, so a release that
+// does not know the trailer takes it for a reassembled segment, and cuts it.
 #pragma once
 
 #include <cstddef>
@@ -15,5 +16,12 @@ namespace falcon {
 
 // How many frames it is on the wire.
 [[nodiscard]] size_t SegmentsOf(Frame frame);
+
+// Whether QEMU can give it to a guest whole: data with no VLAN tag, IP option or special flag.
+[[nodiscard]] bool MayStayWhole(Frame frame, const Packet& packet);
+
+// Appends the trailer to the first `bytes` of `frame` if it has room, and QEMU would. Returns the
+// frame's length.
+size_t AppendMss(std::span<std::byte> frame, size_t bytes, size_t mss);
 
 }  // namespace falcon

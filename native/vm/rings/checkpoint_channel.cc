@@ -49,6 +49,12 @@ void CheckpointChannel::AllowLargeFrames(bool allowed) {
     Store(card->checkpoint()->large_frames, allowed ? 1 : 0);
 }
 
+bool CheckpointChannel::TakesLargeFrames(size_t card) const {
+  const VmRings* rings = rings_;
+  for (; rings != nullptr && card > 0; --card) rings = rings->next();
+  return rings != nullptr && Load(rings->checkpoint()->takes_large_frames) == 1;
+}
+
 void CheckpointChannel::LimitPages(size_t pages) { Store(rings_->checkpoint()->page_limit, pages); }
 
 void CheckpointChannel::HoldDisks(bool hold) {

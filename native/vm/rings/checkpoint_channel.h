@@ -33,6 +33,7 @@ class CheckpointChannel {
   void SetStream(uint64_t stream);
   void AllowZeroRanges(bool allowed);
   void AllowLargeFrames(bool allowed);
+  [[nodiscard]] bool TakesLargeFrames(size_t card) const;
   // 0: only the budget stalls the guest.
   void LimitPages(size_t pages);
   void HoldDisks(bool hold);

@@ -7,7 +7,7 @@
  *
  * A FalconCheckpoint lies at FALCON_CHECKPOINT_AT in the ring memory of every NIC (ring_layout.h).
  * The one with a `capacity` carries the requests, by that NIC's doorbells; of the others only
- * `large_frames` and the two ring positions are used.
+ * `large_frames`, `takes_large_frames` and the two ring positions are used.
  *
  * falcond fills in a request, increments `requested` and rings. QEMU pauses the vCPUs, copies the
  * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
@@ -39,7 +39,10 @@ enum {
   FALCON_CHECKPOINT_FAILED = 3, /* the dirty log is off, or a disk or a device cannot be read */
 };
 
-/* Follows the IP packet of a TCP frame that is still to be segmented and checksummed. */
+/*
+ * Follows the IP packet of a TCP frame that stands for several segments. In the egress ring the
+ * frame's checksum is not filled in; in the other rings it is.
+ */
 #define FALCON_LARGE_FRAME_MAGIC 0x4f53474cu /* "LGSO" */
 #define FALCON_LARGE_FRAME_MSS_MIN 500u
 typedef struct FalconLargeFrame {
@@ -87,6 +90,8 @@ typedef struct FalconCheckpoint {
   uint64_t pressure;
   /* 1: since the last checkpoint taken, the guest has neither flushed nor written through. */
   uint64_t unflushed;
+  /* 1: plain TCP data in this NIC's deliver ring may end in a FalconLargeFrame. */
+  uint64_t takes_large_frames;
 } FalconCheckpoint;
 
 #endif /* FALCON_CHECKPOINT_LAYOUT_H */
