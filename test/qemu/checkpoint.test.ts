@@ -191,10 +191,11 @@ void t.test('discards and zero writes are ranges, if falcond allows that', { ski
   await writeDisk(tiny, 100);
   const taken = await stream.take();
   t.same(taken.ranges, [
-    [DISK_PAGE, 100],
-    [DISK_PAGE + 101, diskPages - 101],
+    [DISK_PAGE, 64],
+    [DISK_PAGE + 128, diskPages - 128],
   ]);
-  t.same(others(taken), [DISK_PAGE + 100]);
+  const beside = Array.from({ length: 64 }, (_, at) => DISK_PAGE + 64 + at);
+  t.same(others(taken), beside, 'the 256 KiB that got data afterwards are read');
   t.equal(taken.pages.get(DISK_PAGE + 100)?.[0], 7);
 
   await diskIo(tiny, `write -z -u ${64 * PAGE_BYTES} ${128 * PAGE_BYTES}`);
@@ -207,7 +208,6 @@ const noLoop = run('losetup', '-f').status === 0 ? false : 'there are no loop de
 void t.test('zero writes to a block device are ranges too', { skip: skip || noLoop }, async (t) => {
   const { tiny, stream } = await start(t, {}, { device: true });
   stream.set('zeroRanges', 1);
-  // Holes are found by sampling, so the pages just behind data are read too.
   await writeDisk(tiny, 10);
   await diskIo(tiny, `write -z 0 ${DISK_BYTES}`);
   await writeDisk(tiny, 70);
@@ -215,11 +215,8 @@ void t.test('zero writes to a block device are ranges too', { skip: skip || noLo
   t.equal(taken.status, 'taken');
   const zeroed = taken.ranges.reduce((sum, [, count]) => sum + count, 0);
   t.equal(zeroed + others(taken).length, DISK_BYTES / PAGE_BYTES, 'each page is reported');
-  t.same(
-    [10, 70].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
-    [0, 7],
-    'what got data is read',
-  );
+  t.same(taken.ranges[0], [DISK_PAGE, 64], 'what got data before is zero too');
+  t.equal(taken.pages.get(DISK_PAGE + 70)?.[0], 7, 'what got data afterwards is read');
 
   await writeDisk(tiny, 512, 128);
   t.same((await stream.take()).ranges, [], 'a range is forgotten once it is reported');

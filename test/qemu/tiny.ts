@@ -37,11 +37,14 @@ export interface TinyOptions {
   readonly ownNetwork?: boolean;
   /** A library for LD_PRELOAD. */
   readonly preload?: string;
+  /** QEMU inherits them, from `Tiny.firstFd` on. */
+  readonly fds?: readonly number[];
 }
 
 let tinies = 0;
 
 export class Tiny {
+  static readonly firstFd = 4;
   readonly process: ChildProcess;
   readonly qmp: QmpClient;
   readonly ramPath: string;
@@ -79,7 +82,9 @@ export class Tiny {
       ...['-chardev', 'socket,id=monitor,fd=3', '-mon', 'chardev=monitor,mode=control'],
       ...(options.more ?? []),
     ];
-    const child = spawn(setpriv, words, { stdio: ['ignore', 'ignore', 'pipe', 'pipe'] });
+    const child = spawn(setpriv, words, {
+      stdio: ['ignore', 'ignore', 'pipe', 'pipe', ...(options.fds ?? [])],
+    });
     const monitor = child.stdio[3];
     if (!(monitor instanceof Duplex)) throw new Error('no monitor');
     child.stderr?.setEncoding('utf8').on('data', (text: string) => (this.stderr += text));

@@ -52,6 +52,7 @@ static struct {
     bool failing;               /* the reason has been reported */
     bool pressure;
     bool stalled;
+    bool writes_back;           /* a disk takes no more until it has flushed */
     int64_t look_at;            /* for pressure; 0 while the guest is idle */
     uint64_t last_pages;        /* of the last epoch */
     uint64_t requested;
@@ -73,8 +74,9 @@ bool falcon_checkpoint_is_due(void)
 
 static void set_disk_gate(void)
 {
-    if (stream.due ||
-        (stream.number && qatomic_read(&stream.shared->hold_disks))) {
+    bool holds = stream.writes_back || qatomic_read(&stream.shared->hold_disks);
+
+    if (stream.due || (stream.number && holds)) {
         falcon_disk_gate_close();
     } else if (falcon_disk_gate_is_closed()) {
         falcon_disk_gate_open();
@@ -389,6 +391,7 @@ void falcon_checkpoint_poll(uint32_t *timeout_ms)
     /* In this order, a request is never seen before its stream. */
     requested = qatomic_load_acquire(&stream.shared->requested);
     follow_stream();
+    stream.writes_back = runstate_is_running() && falcon_disks_write_back();
     set_disk_gate();
     if (requested != stream.requested) {
         stream.requested = requested;
@@ -404,7 +407,7 @@ void falcon_checkpoint_poll(uint32_t *timeout_ms)
         serve_request();
     }
     /* A vCPU that resets a disk completes its requests, and wakes nobody. */
-    if (stream.waiting) {
+    if (stream.waiting || stream.writes_back) {
         *timeout_ms = MIN(*timeout_ms, RETRY_MS);
     }
     poll_pressure(timeout_ms);

@@ -99,6 +99,25 @@ void falcon_disks_clean(void);
 /* Whether the guest has flushed or written through since the last call. */
 bool falcon_disks_take_flushed(void);
 
+/* As falcon_writeback_poll(), for all disks. */
+bool falcon_disks_write_back(void);
+
+/* falcon-writeback.c */
+
+typedef struct FalconWriteback FalconWriteback;
+
+FalconWriteback *falcon_writeback_new(BlockDriverState *bs);
+void falcon_writeback_free(FalconWriteback *wb);
+/* Data has been written to the host's page cache. */
+void falcon_writeback_note(FalconWriteback *wb, int64_t offset, int64_t bytes);
+/* Begin a flush if one is due.  Returns true if new requests are to wait. */
+bool falcon_writeback_poll(FalconWriteback *wb);
+
+/* falcon-intent.c */
+
+/* After a crash the whole disk is to be compared. */
+void falcon_void_intents(BlockDriverState *bs);
+
 /* falcon-state-delta.c: the device state, as pages of its file */
 
 /* Writes to ROMs and flash may have gone unlogged. */

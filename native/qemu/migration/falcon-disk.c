@@ -33,8 +33,6 @@
 
 #define PAGE_BYTES 4096
 #define WORD_BYTES (64 * PAGE_BYTES)
-/* A shorter hole is not worth a system call. */
-#define HOLE_PAGES 64
 
 typedef struct Disk {
     BlockDriverState *bs;
@@ -43,10 +41,11 @@ typedef struct Disk {
     /*
      * One bit for each word of pages, since the last checkpoint.  Overlapping
      * requests may end in another order than they took effect, so a word that
-     * got data never counts as zeroed.
+     * got data beside another request never counts as zeroed.
      */
-    HBitmap *got_data;
+    HBitmap *contended;
     HBitmap *zeroed;
+    FalconWriteback *writeback;
 } Disk;
 
 static GArray *disks;
@@ -60,9 +59,10 @@ void falcon_disks_stop(void)
     for (i = 0; disks && i < disks->len; i++) {
         Disk *disk = &g_array_index(disks, Disk, i);
 
+        falcon_writeback_free(disk->writeback);
         bdrv_release_dirty_bitmap(disk->log);
         bdrv_unref(disk->bs);
-        hbitmap_free(disk->got_data);
+        hbitmap_free(disk->contended);
         hbitmap_free(disk->zeroed);
     }
     g_clear_pointer(&disks, g_array_unref);
@@ -89,8 +89,9 @@ static bool start_disk(const char *name, Disk *disk, Error **errp)
         return false;
     }
     bdrv_ref(disk->bs);
-    disk->got_data = hbitmap_alloc(disk->words, 0);
+    disk->contended = hbitmap_alloc(disk->words, 0);
     disk->zeroed = hbitmap_alloc(disk->words, 0);
+    disk->writeback = falcon_writeback_new(disk->bs);
     return true;
 }
 
@@ -215,16 +216,43 @@ static void reset_masked(HBitmap *bits, const HBitmap *mask, int64_t first,
     }
 }
 
-static void note_write(const Disk *disk, int64_t from, int64_t to, bool zeroes)
+static void note_zeroes(const Disk *disk, int64_t from, int64_t to)
 {
-    int64_t first = zeroes ? DIV_ROUND_UP(from, WORD_BYTES) : from / WORD_BYTES;
-    int64_t end = zeroes ? to / WORD_BYTES : DIV_ROUND_UP(to, WORD_BYTES);
+    int64_t first = DIV_ROUND_UP(from, WORD_BYTES);
+    int64_t end = MIN(to / WORD_BYTES, (int64_t)disk->words);
 
-    end = MIN(end, (int64_t)disk->words);
     if (first < end) {
-        hbitmap_set(zeroes ? disk->zeroed : disk->got_data, first, end - first);
-        reset_masked(disk->zeroed, disk->got_data, first, end);
+        hbitmap_set(disk->zeroed, first, end - first);
+        reset_masked(disk->zeroed, disk->contended, first, end);
     }
+}
+
+/* The request that ends is still tracked itself. */
+static bool is_contended(BlockDriverState *bs, int64_t from, int64_t to)
+{
+    BdrvTrackedRequest *req;
+    int overlapping = 0;
+
+    QLIST_FOREACH(req, &bs->tracked_requests, list) {
+        overlapping += req->type != BDRV_TRACKED_READ && req->offset < to &&
+                       req->offset + req->bytes > from;
+    }
+    return overlapping > 1;
+}
+
+static void note_data(const Disk *disk, int64_t from, int64_t to)
+{
+    int64_t first = from / WORD_BYTES;
+    int64_t end = MIN(DIV_ROUND_UP(to, WORD_BYTES), (int64_t)disk->words);
+
+    if (first >= end) {
+        return;
+    }
+    reset_masked(disk->zeroed, disk->zeroed, first, end);
+    if (is_contended(disk->bs, from, to)) {
+        hbitmap_set(disk->contended, first, end - first);
+    }
+    falcon_writeback_note(disk->writeback, from, to - from);
 }
 
 void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
@@ -236,13 +264,46 @@ void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
         const Disk *disk = &g_array_index(disks, Disk, i);
 
         if (disk->bs == bs) {
-            note_write(disk, offset, offset + bytes, zeroes);
+            (zeroes ? note_zeroes : note_data)(disk, offset, offset + bytes);
         }
     }
     /* On any node, because a filter above the disk may not pass it on. */
     if (through) {
         qatomic_set(&flushed, true);
     }
+}
+
+static BlockDriverState *image_of(BlockDriverState *bs)
+{
+    while (bs->drv && bs->file &&
+           (bs->drv->is_filter || !strcmp(bs->drv->format_name, "raw"))) {
+        bs = bs->file->bs;
+    }
+    return bs;
+}
+
+void falcon_hole_punched(BlockDriverState *image, int64_t offset, int64_t bytes)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+
+        if (image_of(disk->bs) == image) {
+            note_zeroes(disk, offset, offset + bytes);
+        }
+    }
+}
+
+bool falcon_disks_write_back(void)
+{
+    bool behind = false;
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        behind |= falcon_writeback_poll(g_array_index(disks, Disk, i).writeback);
+    }
+    return behind;
 }
 
 bool falcon_disks_take_flushed(void)
@@ -253,7 +314,7 @@ bool falcon_disks_take_flushed(void)
 static void forget_writes(const Disk *disk)
 {
     reset_masked(disk->zeroed, disk->zeroed, 0, disk->words);
-    reset_masked(disk->got_data, disk->got_data, 0, disk->words);
+    reset_masked(disk->contended, disk->contended, 0, disk->words);
 }
 
 void falcon_disks_clean(void)
@@ -272,64 +333,29 @@ void falcon_disks_clean(void)
 }
 
 /* Past the block layer, which would use a thread and poll the event loop. */
-static int image_fd(BlockDriverState *bs)
-{
-    while (bs->drv && bs->file &&
-           (bs->drv->is_filter || !strcmp(bs->drv->format_name, "raw"))) {
-        bs = bs->file->bs;
-    }
-    return bdrv_posix_fd(bs);
-}
-
 static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
 {
-    int fd = image_fd(disk->bs);
+    int fd = bdrv_posix_fd(image_of(disk->bs));
 
     return TEMP_FAILURE_RETRY(pread(fd, to, bytes, at)) == bytes;
 }
 
 /*
- * How many pages from @page on are known to be zero, @most at most.  A block
- * device has no holes, so there only the guest's zero writes count.
- */
-static uint64_t count_zero(const Disk *disk, uint64_t page, uint64_t most)
-{
-    off_t data;
-
-    if (hbitmap_get(disk->zeroed, page / 64)) {
-        int64_t word = hbitmap_next_zero(disk->zeroed, page / 64,
-                                         disk->words - page / 64);
-
-        return MIN(most, (word < 0 ? disk->words : word) * 64 - page);
-    }
-    data = lseek(image_fd(disk->bs), page * PAGE_BYTES, SEEK_DATA);
-    if (data < 0) {
-        return errno == ENXIO ? most : 0;
-    }
-    return MIN(most, data / PAGE_BYTES - page);
-}
-
-/*
- * Among the pages from @page to @end.  SEEK_HOLE would walk all the data up to
- * the next hole, so data is sampled instead, in steps that grow with its
- * length.
+ * Among the pages from @page to @end.  Only the guest's zero writes and
+ * discards count: ZFS answers SEEK_DATA after a sync of the whole pool.
  */
 static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
                        uint64_t end, GArray *holes)
 {
-    uint64_t step = 1;
+    int64_t first = DIV_ROUND_UP(page - base, 64), count = 0;
+    int64_t until = (end - base) / 64;
 
-    while (page + HOLE_PAGES <= end) {
-        FalconRange hole = {
-            .first = page,
-            .count = count_zero(disk, page - base, end - page),
-        };
+    while (first + count < until &&
+           hbitmap_next_dirty_area(disk->zeroed, first + count, until,
+                                   INT64_MAX, &first, &count)) {
+        FalconRange hole = { .first = base + first * 64, .count = count * 64 };
 
-        if (hole.count >= HOLE_PAGES) {
-            g_array_append_val(holes, hole);
-        }
-        page += MAX(hole.count, step);
-        step = hole.count >= HOLE_PAGES ? 1 : MIN(2 * step, HOLE_PAGES);
+        g_array_append_val(holes, hole);
     }
 }
 

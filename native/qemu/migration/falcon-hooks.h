@@ -72,6 +72,17 @@ bool blk_cache_is_unknown(BlockBackend *blk);
 void blk_set_cache_unknown(BlockBackend *blk, bool unknown);
 
 /*
+ * In the coroutine of a write or a discard, before it begins.  Returns 0, or
+ * -errno if it must not (falcon-intent.c).
+ */
+int falcon_co_intend_write(struct BlockDriverState *bs, int64_t offset,
+                           int64_t bytes);
+
+/* A discard has made this range of a file zero. */
+void falcon_hole_punched(struct BlockDriverState *image, int64_t offset,
+                         int64_t bytes);
+
+/*
  * A write to a node has ended.  @zeroes: it was a successful zero write.
  * @through: it had to be durable (FUA).
  */
