@@ -4,6 +4,7 @@ import type { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { Cluster } from './cluster.js';
 import type { Deployment } from './cluster.js';
+import { ColoPair } from './colo.js';
 import { buildImage } from './images.js';
 import { measureLoad, measureOutage, withIdleConnections } from './measure.js';
 import type { Outage, Run } from './measure.js';
@@ -61,14 +62,19 @@ export class Benchmark {
 
   private async compare(setup: Setup, section: Section, plain: RunsByLoad): Promise<void> {
     const service = setup.service.name;
-    const seen: Record<Build, RunsByLoad> = { this: {}, other: {} };
-    for (const { build, runs } of schedule(this.builds, this.options.runs, this.options.fresh)) {
+    const sides: (Build | 'colo')[] = this.options.colo ? [...this.builds, 'colo'] : [...this.builds];
+    const seen: Record<Build | 'colo', RunsByLoad> = { this: {}, other: {}, colo: {} };
+    for (const { build, runs } of schedule(sides, this.options.runs, this.options.fresh)) {
       const create = (scratch: string): Target =>
-        new Cluster(scratch, setup, this.deployment(build, section));
-      await this.runLoads(`${service}, ${build} build`, setup, create, runs, seen[build]);
+        build === 'colo'
+          ? new ColoPair(scratch, setup)
+          : new Cluster(scratch, setup, this.deployment(build, section));
+      const label = build === 'colo' ? 'COLO' : `${build} build`;
+      await this.runLoads(`${service}, ${label}`, setup, create, runs, seen[build]);
     }
     for (const { name: load } of setup.service.loads) {
-      const runs = { plain: plain[load] ?? [], this: seen.this[load] ?? [], other: seen.other[load] ?? [] };
+      const of = (side: RunsByLoad): Run[] => side[load] ?? [];
+      const runs = { plain: of(plain), this: of(seen.this), other: of(seen.other), colo: of(seen.colo) };
       section.loads.push({ service, load, runs });
     }
   }

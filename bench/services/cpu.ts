@@ -7,7 +7,7 @@ import { errnoOf } from '../../src/lib/errors.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { limits } from './constants.js';
 
-export const roles = ['plain', 'primary', 'backups'] as const;
+export const roles = ['plain', 'primary', 'backups', 'colo-primary', 'colo-secondary'] as const;
 export const threads = [
   'vcpu',
   'qemu-main',

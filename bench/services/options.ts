@@ -36,6 +36,8 @@ export interface Options {
   readonly kills: number;
   readonly lans: readonly string[];
   readonly against: string | null;
+  /** Also run the loads under QEMU COLO. */
+  readonly colo: boolean;
   readonly fresh: boolean;
   readonly json: boolean;
 }
@@ -125,6 +127,14 @@ export function otherCheckout(path: string): string | null {
     : wrong('AGAINST', `${path} is not a built checkout`);
 }
 
+function wantsColo(env: Environment, selected: readonly Service[]): boolean {
+  if (integer(env, 'COLO', 0, 0, 1) === 0) return false;
+  const withDisk = selected.find(({ image }) => image !== 'ram' && image !== 'web');
+  if (withDisk !== undefined)
+    wrong('COLO', `is set up without disks, and ${withDisk.name} needs one; select other SERVICES`);
+  return true;
+}
+
 /** Errors: USAGE. */
 export function parseOptions(env: Environment): Options {
   const selected = selectServices(env);
@@ -141,6 +151,7 @@ export function parseOptions(env: Environment): Options {
     kills,
     lans: choices(env, 'LANS', ['flood', 'learn']),
     against,
+    colo: wantsColo(env, selected),
     fresh: integer(env, 'FRESH', 0, 0, 1) === 1,
     json: integer(env, 'JSON', 0, 0, 1) === 1,
   };

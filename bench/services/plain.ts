@@ -8,16 +8,24 @@ import { outputOf } from '../../cluster/chaos/programs.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { address, clientAddress, limits } from './constants.js';
-import type { HostProcess } from './cpu.js';
+import type { HostProcess, Role } from './cpu.js';
 import { build } from './images.js';
 import type { GuestSetup, Target } from './target.js';
+
+export interface Launch {
+  readonly role: Role;
+  readonly binary: string;
+  readonly tap: string;
+  readonly moreArguments?: readonly string[];
+  readonly environment?: NodeJS.ProcessEnv;
+}
 
 export class PlainGuest implements Target {
   readonly scratch: string;
   readonly netns: string;
-  private readonly setup: GuestSetup;
+  protected readonly setup: GuestSetup;
+  protected readonly cleanups: (() => unknown)[] = [];
   private readonly running: HostProcess[] = [];
-  private readonly cleanups: (() => unknown)[] = [];
 
   constructor(scratch: string, setup: GuestSetup) {
     this.scratch = scratch;
@@ -26,40 +34,9 @@ export class PlainGuest implements Target {
   }
 
   async start(): Promise<void> {
-    const { image, machine } = this.setup;
     const binary = await build('cluster/qemu/build', '--cached');
-    const qmpSocket = join(this.scratch, 'qmp.sock');
-    const readySocket = join(this.scratch, 'ready.sock');
-    // QEMU does not start without a listener.
-    const server = createServer((socket) => socket.on('error', () => undefined).resume()).listen(readySocket);
-    this.cleanups.push(() => server.close());
     await this.createNetwork();
-    const args = qemuArguments({
-      ...oneEmulated,
-      ...machine,
-      ...(image.kind === 'installed' ? { kernel: null, initrd: null, append: '' } : image),
-      binary,
-      disks: await this.createDisks(),
-      ready: image.kind === 'initrd' ? 'service' : 'agent',
-      macs: ['52:54:00:fa:1c:01'],
-      mtu: 1500,
-      address: `${address}/24`,
-      netdevs: ['ifname=vm0,script=no,downscript=no,vhost=off'],
-      qmpSocket,
-      readySocket,
-      user: null,
-      ramPath: null,
-      console: 'null',
-    });
-    const qemu = spawn('ip', ['netns', 'exec', this.netns, binary, ...args], {
-      stdio: ['ignore', 'ignore', 'inherit'],
-    });
-    const exited = new Promise((resolve) => qemu.once('close', resolve));
-    this.cleanups.push(async () => {
-      qemu.kill('SIGKILL');
-      await exited;
-    });
-    if (qemu.pid !== undefined) this.running.push({ role: 'plain', pid: qemu.pid, qmpSocket });
+    await this.launch({ role: 'plain', binary, tap: 'vm0' });
   }
 
   async stop(): Promise<void> {
@@ -78,7 +55,45 @@ export class PlainGuest implements Target {
     return [await load(), null];
   }
 
-  private async createNetwork(): Promise<void> {
+  /** Starts a QEMU, and returns the path of its monitor. */
+  protected async launch({ role, binary, tap, moreArguments = [], environment }: Launch): Promise<string> {
+    const { image, machine } = this.setup;
+    const qmpSocket = join(this.scratch, `${role}-qmp.sock`);
+    const readySocket = join(this.scratch, `${role}-ready.sock`);
+    // QEMU does not start without a listener.
+    const server = createServer((socket) => socket.on('error', () => undefined).resume()).listen(readySocket);
+    this.cleanups.push(() => server.close());
+    const args = qemuArguments({
+      ...oneEmulated,
+      ...machine,
+      ...(image.kind === 'installed' ? { kernel: null, initrd: null, append: '' } : image),
+      binary,
+      disks: await this.createDisks(),
+      ready: image.kind === 'initrd' ? 'service' : 'agent',
+      macs: ['52:54:00:fa:1c:01'],
+      mtu: 1500,
+      address: `${address}/24`,
+      netdevs: [`ifname=${tap},script=no,downscript=no,vhost=off`],
+      qmpSocket,
+      readySocket,
+      user: null,
+      ramPath: null,
+      console: 'null',
+    });
+    const qemu = spawn('ip', ['netns', 'exec', this.netns, binary, ...args, ...moreArguments], {
+      stdio: ['ignore', 'ignore', 'inherit'],
+      env: { ...process.env, ...environment },
+    });
+    const exited = new Promise((resolve) => qemu.once('close', resolve));
+    this.cleanups.push(async () => {
+      qemu.kill('SIGKILL');
+      await exited;
+    });
+    if (qemu.pid !== undefined) this.running.push({ role, pid: qemu.pid, qmpSocket });
+    return qmpSocket;
+  }
+
+  protected async createNetwork(): Promise<void> {
     await outputOf(['ip', 'netns', 'add', this.netns]);
     this.cleanups.push(() => outputOf(['ip', 'netns', 'delete', this.netns]));
     await outputOf(['ip', '-n', this.netns, 'tuntap', 'add', 'vm0', 'mode', 'tap']);

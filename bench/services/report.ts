@@ -61,7 +61,7 @@ function replicationRow(result: LoadResult): Row {
 
 function cpuRows(result: LoadResult): Row[] {
   return roles.flatMap((role) => {
-    const runs = role === 'plain' ? result.runs.plain : result.runs.this;
+    const runs = [...result.runs.plain, ...result.runs.this, ...result.runs.colo];
     const times = runs.flatMap((run) => run.cpuMicrosPerRequest?.[role] ?? []);
     if (times.length === 0) return [];
     const cells = threads.map((thread) => [thread, fixed(medianOf(times, (one) => one[thread]))] as const);
@@ -80,6 +80,19 @@ function ratioRow(result: LoadResult): Row {
     'runs of this': rates(result.runs.this),
     'runs of other': rates(result.runs.other),
     'other unprotected': unprotected(result.runs.other),
+  };
+}
+
+function coloRow(result: LoadResult): Row {
+  const { perSecond, coloPerSecond, plainPerSecond } = summarize(result);
+  return {
+    load: nameOf(result),
+    'Falcon/s': fixed(perSecond, 1),
+    'COLO/s': fixed(coloPerSecond, 1),
+    ratio: fixed(perSecond / coloPerSecond, 2),
+    "COLO's share %": fixed((100 * coloPerSecond) / plainPerSecond, 1),
+    'runs of Falcon': rates(result.runs.this),
+    'runs of COLO': rates(result.runs.colo),
   };
 }
 
@@ -107,6 +120,7 @@ export function sectionLines(section: Section): string[] {
     ...table('Replication (pause, pages and kB are per checkpoint)', loads.map(replicationRow)),
     ...table('CPU per request, in µs (both backups together)', loads.flatMap(cpuRows)),
     ...table('Against the other build', loads.filter(({ runs }) => runs.other.length > 0).map(ratioRow)),
+    ...table('Against QEMU COLO', loads.filter(({ runs }) => runs.colo.length > 0).map(coloRow)),
     ...table('Outage at a silent host death, in ms', outages.map(outageRow)),
   ];
 }

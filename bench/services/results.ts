@@ -9,7 +9,7 @@ export type Build = 'this' | 'other';
 export interface LoadResult {
   readonly service: string;
   readonly load: string;
-  readonly runs: Readonly<Record<Build | 'plain', readonly Run[]>>;
+  readonly runs: Readonly<Record<Build | 'plain' | 'colo', readonly Run[]>>;
 }
 
 export interface OutageResult {
@@ -30,6 +30,7 @@ export interface Summary {
   readonly perSecond: number;
   readonly plainPerSecond: number;
   readonly otherPerSecond: number;
+  readonly coloPerSecond: number;
   readonly share: number;
   readonly ratio: number;
   readonly addedP50Ms: number;
@@ -61,6 +62,7 @@ export function summarize({ runs }: LoadResult): Summary {
     perSecond,
     plainPerSecond,
     otherPerSecond,
+    coloPerSecond: of('colo', 'perSecond'),
     share: perSecond / plainPerSecond,
     ratio: perSecond / otherPerSecond,
     addedP50Ms: of('this', 'p50Ms') - of('plain', 'p50Ms'),

@@ -31,6 +31,7 @@ void t.test('a bad option is named', async (t) => {
     { RUNS: '0', KILLS: '0' },
     { IDLE: '1000', SERVICES: 'postgres' },
     { AGAINST: '/dev/null' },
+    { COLO: '1' },
   ];
   for (const env of cases)
     t.throws(() => parseOptions(env), { code: 'USAGE', message: new RegExp(`${Object.keys(env)[0]}: `) });
@@ -49,9 +50,14 @@ void t.test('share and ratio compare medians', async (t) => {
   const rest = { requests: 1, errors: 0, cpuMicrosPerRequest: null, cluster: null };
   const at = (p50Ms: number, rates: number[]): Run[] =>
     rates.map((perSecond) => ({ ...rest, perSecond, p50Ms }));
-  const runs = { plain: at(1, [100, 300]), this: at(4, [90, 0, 50]), other: at(9, [20, 500, 10]) };
+  const runs = {
+    plain: at(1, [100, 300]),
+    this: at(4, [90, 0, 50]),
+    other: at(9, [20, 500, 10]),
+    colo: at(2, [70]),
+  };
   const summary = summarize({ service: 'redis', load: 'set-1', runs });
-  t.has(summary, { share: 0.25, ratio: 2.5, addedP50Ms: 3 });
+  t.has(summary, { share: 0.25, ratio: 2.5, addedP50Ms: 3, coloPerSecond: 70 });
   t.ok(Number.isNaN(summary.addedP99Ms), 'what was not measured is not zero');
 });
 
