@@ -4,7 +4,7 @@
 #include "network.h"
 
 enum { kPageWords = 1024, kMemoryPages = 131072, kHotSetPages = 8192 };
-enum { kDiskPages = 65536, kDiskDepth = 64 };
+enum { kDiskPages = 65536, kDiskDepth = 64, kWritesPerFlush = 20000 };
 enum {
   kApicEnable = 0xf0 / 4,
   kApicTimer = 0x320 / 4,
@@ -38,7 +38,7 @@ static void FillPage(uint32_t* page) {
   seed = state;
 }
 
-// False: too many requests are under way.
+// Without pages it is a flush. False: too many requests are under way.
 static bool WriteDisk(uint32_t first, uint32_t pages) {
   static struct {
     uint64_t type, sector;
@@ -47,11 +47,12 @@ static bool WriteDisk(uint32_t first, uint32_t pages) {
   static int unused = kDiskDepth;
   const int id = unused > 0 ? 3 * --unused : TakeUsed(&disk);
   if (id < 0) return false;
-  requests[id / 3].type = 1;
+  requests[id / 3].type = pages > 0 ? 1 : 4;
   requests[id / 3].sector = (uint64_t)first * 8;
   Describe(&disk, id, &requests[id / 3], 16, kChained);
-  Describe(&disk, id + 1, memory[Random(kMemoryPages / 2)], pages * sizeof memory[0], kChained);
-  Describe(&disk, id + 2, &requests[id / 3].status, 1, kDeviceWrites);
+  if (pages > 0)
+    Describe(&disk, id + 1, memory[Random(kMemoryPages / 2)], pages * sizeof memory[0], kChained);
+  Describe(&disk, id + (pages > 0 ? 2 : 1), &requests[id / 3].status, 1, kDeviceWrites);
   Submit(&disk, id);
   return true;
 }
@@ -66,9 +67,18 @@ static void FillDisk(void) {
   }
 }
 
+static bool WriteAndFlush(void) {
+  static uint32_t unflushed;
+  if (unflushed == kWritesPerFlush && WriteDisk(0, 0)) unflushed = 0;
+  const bool wrote = unflushed < kWritesPerFlush && WriteDisk(Random(kDiskPages), 1);
+  unflushed += wrote;
+  return wrote;
+}
+
 static bool Work(uint32_t work) {
   if (work == kFrames) return SendUnansweredFrame();
   if (work == kDiskWrites) return WriteDisk(Random(kDiskPages), 1);
+  if (work == kDiskFlushes) return WriteAndFlush();
   uint32_t* page = memory[Random(work == kHotPages ? kHotSetPages : kMemoryPages)];
   if (work == kWords) ++page[Random(kPageWords)];
   if (work == kPages || work == kHotPages) FillPage(page);

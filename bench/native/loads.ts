@@ -5,7 +5,7 @@ import { outputOf } from '../../cluster/chaos/programs.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 /** As protocol.h has them. */
-const works = ['none', 'words', 'pages', 'hot-pages', 'frames', 'disk'] as const;
+const works = ['none', 'words', 'pages', 'hot-pages', 'frames', 'disk', 'disk-flush'] as const;
 const [uploadPort, downloadPort] = [9, 19];
 
 /** Rates are those offered, per second. */
@@ -27,6 +27,7 @@ export const loads = {
   pages: { unit: 'page', work: ['pages', 400_000] },
   'pages-32m': { unit: 'page', work: ['hot-pages', 400_000] },
   disk: { unit: 'page', work: ['disk', 50_000] },
+  'disk-flush': { unit: 'page', work: ['disk-flush', 50_000] },
 } as const satisfies Record<string, Load>;
 export type LoadName = keyof typeof loads;
 

@@ -4,7 +4,7 @@
 #include <stdint.h>
 
 enum { kEchoPort = 7, kControlPort = 8, kUploadPort = 9, kDownloadPort = 19 };
-enum Work { kNoWork, kWords, kPages, kHotPages, kFrames, kDiskWrites };
+enum Work { kNoWork, kWords, kPages, kHotPages, kFrames, kDiskWrites, kDiskFlushes };
 
 // A datagram to kControlPort sets the guest's work. The reply has `done` filled in.
 typedef struct {
