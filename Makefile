@@ -160,7 +160,7 @@ bench-native: ## frames, pages and disk writes at native rates, beside plain QEM
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/native/main.js
 
-bench-services: ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= WITNESS= FSYNC_MS= MEMORY= IDLE= RUNS= KILLS= AGAINST= JSON=1
+bench-services: ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= WITNESS= FSYNC_MS= MEMORY= IDLE= RUNS= KILLS= AGAINST= COLO=1 JSON=1
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages
 	@node dist/bench/services/main.js
 
@@ -176,7 +176,7 @@ bench-backup: ## the longest wait of a client while the guest discards, with and
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/backup.js
 
-bench-bulk: ## the rate and CPU cost of an initial sync, beside a plain copy
+bench-bulk: ## the rate of an initial sync and of a comparison of whole disks: CASES= RUNS= AGAINST=
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/bulk/main.js
 

@@ -1,10 +1,10 @@
 /*
- * A Multiboot kernel that fills 768 MiB with pseudo-random words, and halts.
+ * A Multiboot kernel that fills FILL_MIB of memory with pseudo-random words, and halts.
  *
  * SPDX-License-Identifier: Apache-2.0
  */
         .set    FIRST, 0x1000000
-        .set    END, FIRST + (768 << 20)
+        .set    END, FIRST + (FILL_MIB << 20)
         .code32
         .text
         .long   0x1badb002, 0, -0x1badb002

@@ -1,20 +1,19 @@
-/** make bench-bulk: the rate of an initial sync, beside a plain copy. See docs/performance.md. */
-import { execFileSync, spawn } from 'node:child_process';
-import { readdirSync, readFileSync } from 'node:fs';
+/** make bench-bulk: the rates of an initial sync and of a comparison of whole disks. See docs/performance.md. */
+import { spawn } from 'node:child_process';
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 
 import { outputOf } from '../../cluster/chaos/programs.js';
 import { table } from '../../cluster/reference/markdown.js';
-import type { ReplicaStatus } from '../../src/api/admin/status.js';
-import { FalconError } from '../../src/lib/errors.js';
+import type { ReplicaStatus, SyncRecord } from '../../src/api/admin/status.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { temporaryDirectory } from '../../test/support/directory.js';
-import { LiveCluster } from '../../test/support/live-cluster.js';
-import { withProtection } from '../../test/support/steps/bed.js';
 import { runBenchmark } from '../run-benchmark.js';
+import { choices, integer, otherCheckout } from '../services/options.js';
+import { median } from '../statistics.js';
 import type { Copied } from './copy.js';
+import { Pair } from './pair.js';
 
 interface Flow {
   readonly bytes: number;
@@ -23,15 +22,12 @@ interface Flow {
   readonly receiverCpuMs: number;
 }
 
-interface Pair {
-  readonly cluster: LiveCluster;
-  readonly primary: ReplicaStatus;
-  readonly backup: ReplicaStatus;
-}
+/** By the name of the transfer. */
+type Flows = Record<string, Flow>;
 
 const interrupt = new Interrupt();
-/** Until the guest has filled its memory. */
-const fillMs = 10_000;
+const diskMiB = 2048;
+const roundTripMs = 5;
 
 /** Of the data path's threads. The event loop of a new process would add the start of Node.js. */
 function cpuMs({ pid }: ReplicaStatus): number {
@@ -39,35 +35,6 @@ function cpuMs({ pid }: ReplicaStatus): number {
   return tasks
     .filter((task) => readFileSync(`${task}/comm`, 'utf8').startsWith('falcon-'))
     .reduce((sum, task) => sum + Number.parseInt(readFileSync(`${task}/schedstat`, 'utf8')) / 1e6, 0);
-}
-
-function buildGuest(cwd: string): string {
-  const source = join(repositoryRoot, 'bench/bulk/guest.S');
-  execFileSync('as', ['--32', '-o', 'kernel.o', source], { cwd });
-  execFileSync('ld', ['-m', 'elf_i386', '-n', '-Ttext=0x100000', '-o', 'kernel', 'kernel.o'], { cwd });
-  return join(cwd, 'kernel');
-}
-
-/** The third host is a witness, so that one link carries everything. */
-async function withPair<T>(use: (pair: Pair) => Promise<T>): Promise<T> {
-  const cleanups: (() => unknown)[] = [];
-  const scope = { teardown: (one: () => unknown): void => void cleanups.push(one) };
-  try {
-    const kernel = buildGuest(temporaryDirectory(scope));
-    const cluster = await LiveCluster.init(scope, '--fabric', 'tcp', '--memory', '1G', '--kernel', kernel);
-    cluster.configure(({ nodes, vm }) => ({
-      nodes: nodes.map((node, at) => ({ ...node, vm: at < 2 })),
-      vm: { ...vm, ready: 'started', readyAfterMs: fillMs, backups: 'passive' },
-    }));
-    const { status, err } = await cluster.up();
-    if (status !== 0) throw new FalconError('START_FAILED', err);
-    const primary = await withProtection(cluster);
-    const backup = await cluster.replica(cluster.place.config.nodes[1 - primary.index]!.name);
-    interrupt.check();
-    return await use({ cluster, primary, backup });
-  } finally {
-    for (const cleanup of cleanups.reverse()) await cleanup();
-  }
 }
 
 async function plainCopy({ cluster, primary, backup }: Pair): Promise<Flow> {
@@ -88,34 +55,60 @@ async function plainCopy({ cluster, primary, backup }: Pair): Promise<Flow> {
   }
 }
 
-async function initialSync({ cluster, primary, backup }: Pair): Promise<Flow> {
-  await cluster.kill(backup);
-  const before = cpuMs(primary);
-  await cluster.up('--node', backup.node);
-  const { sync } = await withProtection(cluster);
-  const record = sync.last.findLast(({ ok, reason }) => ok && reason === 'fill')!;
-  const receiverCpuMs = cpuMs(await cluster.replica(backup.node));
-  return { bytes: record.bytes, ms: record.durationMs, senderCpuMs: cpuMs(primary) - before, receiverCpuMs };
+async function resync(pair: Pair, bytesOf: (record: SyncRecord) => number): Promise<Flow> {
+  const before = cpuMs(pair.primary);
+  const record = await pair.restartBackup();
+  const senderCpuMs = cpuMs(pair.primary) - before;
+  return { bytes: bytesOf(record), ms: record.durationMs, senderCpuMs, receiverCpuMs: cpuMs(pair.backup) };
 }
 
-function rowOf(name: string, flow: Flow, plain: Flow): string[] {
-  const rate = ({ bytes, ms }: Flow): number => (8 * bytes) / ms / 1e6;
-  const nsPerByte = [flow.senderCpuMs, flow.receiverCpuMs].map((ms) => (ms * 1e6) / flow.bytes);
-  const figures = [rate(flow), rate(flow) / rate(plain), ...nsPerByte, 16 / Math.max(...nsPerByte)];
-  return [name, ...figures.map((figure) => figure.toFixed(2))];
+function syncMemory(checkout: string): Promise<Flows> {
+  return Pair.with({ checkout, fillMiB: 768, diskMiB: 0 }, async (pair) => {
+    const plain = await plainCopy(pair);
+    await pair.killBackup();
+    return { 'Plain copy': plain, 'Initial sync': await resync(pair, ({ bytes }) => bytes) };
+  });
+}
+
+function compareDisks(checkout: string): Promise<Flows> {
+  return Pair.with({ checkout, fillMiB: 1, diskMiB }, async (pair) => {
+    await pair.killBackup();
+    // Without its history the host cannot tell what has changed.
+    rmSync(join(pair.cluster.directory, pair.backup.node, 'disk-history'), { force: true });
+    pair.delayBackup(roundTripMs);
+    return { 'Comparison of disks': await resync(pair, () => diskMiB * 2 ** 20) };
+  });
+}
+
+const cases = { memory: syncMemory, disks: compareDisks };
+
+function rowOf([name, flows]: [string, Flow[]]): string[] {
+  const rates = flows.map(({ bytes, ms }) => (8 * bytes) / ms / 1e6);
+  const nsPerByte = (side: 'senderCpuMs' | 'receiverCpuMs'): number =>
+    median(flows.map((flow) => (flow[side] * 1e6) / flow.bytes));
+  const figures = [median(rates), nsPerByte('senderCpuMs'), nsPerByte('receiverCpuMs')];
+  return [name, ...figures.map((one) => one.toFixed(2)), rates.map((one) => one.toFixed(2)).join(' ')];
 }
 
 async function main(): Promise<void> {
-  const [plain, sync] = await withPair(
-    async (pair) => [await plainCopy(pair), await initialSync(pair)] as const,
-  );
-  const flows = {
-    'Plain copy': plain,
-    'Initial sync': sync,
-  };
-  const head = ['Transfer', 'Gb/s', 'Of plain', "Sender's CPU, ns/B", "Receiver's", 'Gb/s from two cores'];
-  const rows = Object.entries(flows).map(([name, flow]) => rowOf(name, flow, plain));
-  process.stdout.write(`${table(head, rows)}\n`);
+  const against = otherCheckout(process.env['AGAINST'] ?? '');
+  const runs = integer(process.env, 'RUNS', against === null ? 1 : 3, 1, 99);
+  const builds = Object.entries({
+    '': repositoryRoot,
+    ...(against !== null && { ', other build': against }),
+  });
+  const seen: Record<string, Flow[]> = {};
+  for (const name of choices(process.env, 'CASES', ['memory', 'disks'] as const)) {
+    for (let run = 0; run < runs; run++) {
+      for (const [label, checkout] of builds) {
+        interrupt.check();
+        for (const [transfer, flow] of Object.entries(await cases[name](checkout)))
+          (seen[`${transfer}${label}`] ??= []).push(flow);
+      }
+    }
+  }
+  const head = ['Transfer', 'Gb/s', "Sender's CPU, ns/B", "Receiver's", 'Runs'];
+  process.stdout.write(`${table(head, Object.entries(seen).map(rowOf))}\n`);
 }
 
 await runBenchmark('bench-bulk', interrupt, main);

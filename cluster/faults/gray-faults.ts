@@ -81,7 +81,7 @@ function addQdisc(cable: Cable, direction: 'out' | 'in', qdisc: readonly string[
   return () => tc('delete');
 }
 
-function switchPort({ clusterId, node, network }: Cable): string {
+export function switchPort({ clusterId, node, network }: Cable): string {
   const listed = execFileSync('ip', ['-j', '-n', `falcon-${clusterId}-lan`, 'link'], { encoding: 'utf8' });
   const links = JSON.parse(listed) as { ifname: string; ifalias?: string }[];
   const port = links.find(({ ifalias }) => ifalias?.startsWith(`${node}:${network}:`));
