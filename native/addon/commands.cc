@@ -116,11 +116,15 @@ Command TransferOpen(const Fields& f) {
   o.lane = f.Number("lane");
   o.must_stage = f.Flag("mustStage");
   o.set_format = f.Flag("pageRuns") ? SetFormat::kRuns : SetFormat::kBitmap;
-  if (auto changes = f.Bytes("diskChanges"); !changes.empty()) o.disk_changes = std::move(changes);
+  o.batches = f.Flag("batches");
+  o.urgent = f.Flag("urgent");
+  if (f.Flag("limitsDisks")) o.disk_changes = f.Bytes("diskChanges");
   o.journal_path = f.Text("journal");
   o.variables = {f.Text("variablesPath"), f.Number("variablesBytes")};
-  for (const Fields& disk : f.List("disks"))
-    o.disks.push_back({disk.Text("path"), disk.Text("beside"), disk.Number("bytes")});
+  for (const Fields& disk : f.List("disks")) {
+    const IntentFile intents{disk.Text("intents"), disk.Number<int64_t>("intentTermNs")};
+    o.disks.push_back({disk.Text("path"), disk.Text("beside"), disk.Number("bytes"), intents});
+  }
   return [o](DataPlane& plane) { plane.sessions().Open(o); };
 }
 
@@ -154,6 +158,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"setMembers", [](In f) {
        return Call(&Plane::SetMembers, f.Number("members"), f.Number<uint32_t>("voters")); }},
     {"releaseOutput", ReleaseOutput},
+    {"allowWideWindows", [](In f) { return Call(&Plane::AllowWideWindows, f.Flag("allowed")); }},
     {"requireLoggedInput", [](In f) { return Call(&Plane::RequireLoggedInput, f.Flag("required")); }},
     {"admitInput", [](In f) { return Call(&Plane::AdmitInput, f.Flag("admit")); }},
     {"setGuest", [](In f) {
@@ -194,6 +199,8 @@ const std::unordered_map<std::string, Reader> kCommands = {
          p.sessions().Rebase(peer, epoch); }; }},
 
     {"streamDrop", [](In f) -> Command { return [peer = f.peer()](Plane& p) { p.stream().Drop(peer); }; }},
+    {"streamCover", [](In f) -> Command {
+       return [input = f.Number("input")](Plane& p) { p.stream().Cover(input); }; }},
     {"streamSettle", [](In f) -> Command {
        return [devices = f.Flag("withDevices")](Plane& p) { p.stream().Settle(devices); }; }},
     {"streamAllow", [](In f) -> Command {

@@ -63,6 +63,7 @@ constexpr const char* kEventNames[] = {"promised",
                                        "storage-error",
                                        "epoch-settled",
                                        "epoch-devices-changed",
+                                       "epoch-covers",
                                        "urgent"};
 
 template <typename T>

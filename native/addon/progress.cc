@@ -54,6 +54,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.stream.disks_hang),
                            number(s.stream.unflushed),
                            number(s.stream.requested_at),
+                           number(s.stream.written_until),
                            number(s.stream.totals.epochs),
                            number(s.stream.totals.pages),
                            number(s.stream.totals.bytes),

@@ -132,7 +132,10 @@ void Digester::Work(Rests* rests) {
   while (!cancelled_.load(std::memory_order_relaxed)) {
     const size_t rank = TakePiece(&pages);
     if (pages.empty()) return;
-    DigestPiece(pages, rank, rests);
+    const bool hurries = hurries_.load(std::memory_order_relaxed);
+    DigestPiece(pages, rank, hurries ? nullptr : rests);
+    // The next rest is as long as the work from here on.
+    if (hurries && rests != nullptr) *rests = Rests(kPagesPerRest);
     if (cancelled_.load(std::memory_order_relaxed)) return;
     pages_left_.fetch_sub(pages.size(), std::memory_order_release);
   }

@@ -58,6 +58,8 @@ class Digester {
   // Begins a job; memory and digests stay where they are until it is over. Nothing may be running.
   // `resident` is copied. Without threads all digests are there when it returns.
   void Start(DigestJob job);
+  // While it is set, a patient job takes no rests.
+  void Hurry(bool hurries) { hurries_.store(hurries, std::memory_order_relaxed); }
   // A job is running until the owner has seen the end of it in Finished, or cancelled it.
   [[nodiscard]] bool running() const { return running_; }
   // True once all digests are there; the job is over then. Does not wait.
@@ -101,6 +103,7 @@ class Digester {
   size_t next_page_ = 0, next_rank_ = 0;
 
   std::atomic<bool> cancelled_{false};
+  std::atomic<bool> hurries_{false};
   std::atomic<size_t> pages_left_{0};
   std::atomic<uint64_t> progress_{0};
   std::vector<std::thread> threads_;  // last: they use everything above

@@ -80,6 +80,7 @@ Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks
   FALCON_CHECK(durable() == 0);
   path_ = path;
   images_.clear();
+  intents_.clear();
   pages_ = 0;
   if (Status s = OpenImages(disks); !s.ok()) return s;
   return CreateFile();
@@ -103,8 +104,7 @@ Status DiskJournal::CommitAtomically(const DiskBatch& batch) {
     recorded_ = true;
     ++durable_;
   }
-  if (Status s = ZeroImages(batch); !s.ok()) return s;
-  if (Status s = WriteImages(batch); !s.ok()) return s;
+  if (Status s = Apply(batch); !s.ok()) return s;
   if (Status s = InvalidateRecord(); !s.ok()) return s;
   recorded_ = false;
   return Ok();
@@ -112,8 +112,7 @@ Status DiskJournal::CommitAtomically(const DiskBatch& batch) {
 
 Status DiskJournal::CommitInPlace(const DiskBatch& batch) {
   if (Status s = PreventReplay(); !s.ok()) return s;
-  if (Status s = ZeroImages(batch); !s.ok()) return s;
-  if (Status s = WriteImages(batch); !s.ok()) return s;
+  if (Status s = Apply(batch); !s.ok()) return s;
   ++durable_;
   return Ok();
 }
@@ -123,6 +122,7 @@ Status DiskJournal::Close() {
   if (Status s = PreventReplay(); !s.ok()) return s;
   fd_.Reset();
   images_.clear();
+  intents_.clear();
   return Ok();
 }
 
@@ -134,6 +134,7 @@ Status DiskJournal::OpenImages(const std::vector<Disk>& disks) {
       return {"DISK_FAILED", disk.path + " is smaller than the VM's disk"};
     image.Limit(disk.bytes / kPageBytes);
     pages_ += image.pages();
+    if (Status s = intents_.emplace_back().Open(disk.intents, disk.bytes); !s.ok()) return s;
   }
   return Ok();
 }
@@ -173,6 +174,29 @@ Status DiskJournal::WriteRecord(const DiskBatch& batch) {
     }
   }
   return batch.contents.empty() ? Sync() : Ok();
+}
+
+Status DiskJournal::Apply(const DiskBatch& batch) {
+  if (Status s = StoreIntents(batch); !s.ok()) return s;
+  if (Status s = ZeroImages(batch); !s.ok()) return s;
+  return WriteImages(batch);
+}
+
+Status DiskJournal::StoreIntents(const DiskBatch& batch) {
+  size_t first = 0;
+  for (size_t disk = 0; disk < images_.size(); ++disk) {
+    const size_t end = first + images_[disk].pages();
+    const auto add = [&](PageRun run) {
+      const size_t from = std::max(run.first, first);
+      const size_t until = std::min(run.first + run.count, end);
+      if (from < until) intents_[disk].Add({from - first, until - from}, batch.began);
+    };
+    for (const uint64_t page : batch.pages) add({page, 1});
+    for (const PageRun range : batch.zeroed) add(range);
+    if (Status s = intents_[disk].Store(); !s.ok()) return s;
+    first = end;
+  }
+  return Ok();
 }
 
 Status DiskJournal::ZeroImages(const DiskBatch& batch) {

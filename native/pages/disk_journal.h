@@ -25,6 +25,7 @@
 #include "os/status.h"
 #include "os/unique_fd.h"
 #include "pages/disk_image.h"
+#include "pages/write_intents.h"
 
 namespace falcon {
 
@@ -34,6 +35,7 @@ struct DiskBatch {
   std::vector<std::byte> contents;
   std::vector<PageRun> zeroed;  // before the pages are written
   bool atomic = true;           // false: a power cut may leave any part of it
+  Nanoseconds began = 0;        // when it was handed over to be written
 };
 
 class DiskJournal {
@@ -41,6 +43,7 @@ class DiskJournal {
   struct Disk {
     std::string path;
     size_t bytes;
+    IntentFile intents{};
   };
 
   // After an error a call is to be repeated with the same arguments, before any other. It writes
@@ -63,6 +66,8 @@ class DiskJournal {
   Status CommitAtomically(const DiskBatch& batch);
   Status CommitInPlace(const DiskBatch& batch);
   Status WriteRecord(const DiskBatch& batch);
+  Status Apply(const DiskBatch& batch);
+  Status StoreIntents(const DiskBatch& batch);
   Status ZeroImages(const DiskBatch& batch);
   Status WriteImages(const DiskBatch& batch);
   Status InvalidateRecord();
@@ -74,6 +79,7 @@ class DiskJournal {
   std::string path_;
   UniqueFd fd_;
   std::vector<DiskImage> images_;
+  std::vector<WriteIntents> intents_;  // of each image
   size_t pages_ = 0;
   bool recorded_ = false;    // the record is durable, and the images may be torn
   bool may_replay_ = false;  // a power cut may leave a valid record

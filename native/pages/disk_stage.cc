@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -42,9 +43,16 @@ Status DiskStage::Open(DiskImage* image, const std::string& beside) {
 }
 
 Status DiskStage::Read(size_t page, std::span<std::byte> into) const {
-  for (size_t at = 0; at < into.size(); at += kPageBytes, ++page) {
-    const DiskImage& from = stages_ && staged_.Test(page) ? beside_ : *image_;
-    if (Status s = from.Read(page, into.subspan(at, kPageBytes)); !s.ok()) return s;
+  while (!into.empty()) {
+    const size_t wanted = into.size() / kPageBytes;
+    const PageRun staged = staged_.NextRun(page, wanted);
+    const bool is_staged = staged.count > 0 && staged.first == page;
+    const size_t unstaged = staged.count > 0 ? std::min(wanted, staged.first - page) : wanted;
+    const size_t count = is_staged ? staged.count : unstaged;
+    const DiskImage& from = is_staged ? beside_ : *image_;
+    if (Status s = from.Read(page, into.first(count * kPageBytes)); !s.ok()) return s;
+    page += count;
+    into = into.subspan(count * kPageBytes);
   }
   return Ok();
 }

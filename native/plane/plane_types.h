@@ -142,13 +142,14 @@ struct PlaneEvent {
     kTransferSettled,   // all commands before TransferSettle have been carried out
     // The checkpoint stream.
     kEpochWrote,      // bytes = runs of disk extents of 1 MiB: first and count (u32 each)
-    kEpochAnchor,     // numbers = branch, epoch
+    kEpochAnchor,     // numbers = branch, epoch; at: as EpochHistory::Complete
     kEpochFeedEnded,  // peer, bytes = "CODE detail"
     kEpochContinued,  // the passive guest here holds an epoch of a new primary: view, op = its
                       // start
     kStorageError,    // a write has failed, and is retried: bytes = "CODE detail"
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
     kEpochDevicesChanged,  // the passive guest's epoch is its first, or has another set of devices
+    kEpochCovers,          // peer holds an epoch with the console input up to number op
     kUrgent,               // peer, bytes: for the side channel (replication/side_channel.cc)
   };
   Kind kind;
@@ -193,6 +194,7 @@ struct StreamSnapshot {
   bool disks_hang = false;       // this passive guest cannot be activated until they take writes
   Nanoseconds unflushed = 0;     // for so long the epochs from here have shown no flush of a disk
   Nanoseconds requested_at = 0;  // since when the guest here owes a checkpoint; 0: it does not
+  Nanoseconds written_until = 0;  // the images have every epoch that was applied before then
   EpochLineage lineage{};
   StreamTotals totals;
 };

@@ -285,9 +285,17 @@ void SessionLane::DropParts() {
   if (parts_ != nullptr) aside_->Do([parts = std::exchange(parts_, nullptr)] {});
 }
 
+// A simulation has no threads, and no host to ask.
+bool SessionLane::Hurries(Nanoseconds now) {
+  const bool wanted = transfer_->options().urgent || target_ != nullptr;
+  return wanted && digest_threads_ != 0 && pace_.MayHurry(*port_, target_ == nullptr, now);
+}
+
 // While both guests run: steps that take some time together, and when the next are due.
 int SessionLane::PatientSteps() {
   const Nanoseconds began = clock_->Now();
+  const bool hurries = Hurries(began);
+  transfer_->Hurry(hurries);
   Nanoseconds ended = began;
   int done = 0;
   for (bool more = true; more;) {
@@ -298,9 +306,9 @@ int SessionLane::PatientSteps() {
     more = step > 0 && now > ended && now - began < kStepLeast && transfer_->patient();
     ended = now;
   }
-  transfer_rests_ = done > 0;
+  transfer_rests_ = done > 0 && !hurries;
   const Nanoseconds rest = std::min(kRests * (ended - began), kRestMost);
-  transfer_due_ = ended + (transfer_rests_ ? rest : kPatientLook);
+  transfer_due_ = ended + (transfer_rests_ ? rest : hurries ? kUrgentLook : kPatientLook);
   return done;
 }
 

@@ -18,6 +18,7 @@
 #include "plane/plane_events.h"
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
+#include "plane/session_pace.h"
 #include "plane/stream/stream.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/verify.h"
@@ -107,6 +108,7 @@ class SessionLane {
 
   void Begin(TransferOptions options);
   int PatientSteps();
+  [[nodiscard]] bool Hurries(Nanoseconds now);
   void TellArrival();
   void GoOnApplying();
   void LookAtWhatRests();
@@ -147,6 +149,7 @@ class SessionLane {
   // A patient session is looked at then; before, when something wakes this thread, unless it rests.
   Nanoseconds transfer_due_ = 0;
   bool transfer_rests_ = false;
+  SessionPace pace_;
   bool opening_ = false;  // transfer_: is being prepared
   bool applying_ = false;
   SessionId rested_ = 0;  // whose guest rests, or did; 0: nobody's

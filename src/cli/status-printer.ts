@@ -16,7 +16,7 @@ import { formatBytes, formatDuration } from '../lib/units.js';
 import { reachLines } from '../operations/lifecycle/reach.js';
 import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/observe/survival.js';
-import { bootWaitLines, diskProgressText } from '../operations/observe/wait-reasons.js';
+import { bootWaitLines, progressText } from '../operations/observe/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
 import { aligned } from './columns.js';
 import { pathLines } from './paths-printer.js';
@@ -252,7 +252,7 @@ function syncLines(rows: readonly StatusRow[]): string[] {
     const now =
       active?.role === 'source'
         ? [
-            `${node} is resyncing ${active.peer}: ${active.phase}, round ${active.rounds}, ${active.sent} of ${active.pages} pages sent${diskProgressText(active.disks)}`,
+            `${node} is resyncing ${active.peer}: ${active.phase}, round ${active.rounds}, ${active.sent} of ${active.pages} pages sent${progressText(active)}`,
           ]
         : [];
     const comparing =

@@ -4,7 +4,7 @@ import { memberIn, verdictOf } from '../api/admin/protection.js';
 import type { GuestState, ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
-import { diskProgressText } from '../operations/observe/wait-reasons.js';
+import { progressText } from '../operations/observe/wait-reasons.js';
 import { answered } from '../operations/replicas.js';
 import { aligned } from './columns.js';
 import { pathLines } from './paths-printer.js';
@@ -99,8 +99,7 @@ function problemOf(
   { sync }: ReplicaStatus,
 ): string {
   if (reason !== undefined) return `${reason.code}: ${reason.detail}`;
-  if (standing === 'syncing' && sync.active?.peer === node)
-    return `syncing${diskProgressText(sync.active.disks)}`;
+  if (standing === 'syncing' && sync.active?.peer === node) return `syncing${progressText(sync.active)}`;
   return problemTexts[standing] ?? (votes ? '-' : 'it does not follow the log');
 }
 

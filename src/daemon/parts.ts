@@ -119,7 +119,7 @@ export class Parts {
     this.disks = hasDisks
       ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, facts)
       : null;
-    this.vm = makeGuest(this.shaped, node, replica, inherited, warn);
+    this.vm = makeGuest(this.shaped, node, replica, inherited, this.disks?.crashRecord.intents, warn);
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],
       disks: this.vm.guest?.disks ?? [],

@@ -179,6 +179,7 @@ export class ReplicatedVm {
 
   /** After `leave`, when the data plane is closed: the next start resyncs only what has changed. */
   async seal(): Promise<void> {
+    this.parts.queue.durable?.closeGap();
     await this.parts.disks?.seal(this.parts.queue.generations?.export(0) ?? null);
   }
 
@@ -276,6 +277,7 @@ export class ReplicatedVm {
       readiness.onDevicesChanged();
       return this.ports.pace.wake(this.ports.now());
     }
+    if (event.type === 'epoch-covers') return this.parts.barrier.covered(event.peer, event.input);
     if (event.type !== 'epoch-continued') return stream.onEvent(event);
     roster.loads(event.view, this.ports.consensus().primary);
     readiness.onContinued(event.op);
@@ -381,6 +383,9 @@ export class ReplicatedVm {
       leading?.view ?? -1,
       this.parts.backups.sharedOp(progress),
     );
+    const { durable } = this.parts.queue;
+    if (transfer.applies) durable?.applying();
+    else durable?.tick(now, disks?.content === 'whole', progress.stream.writtenUntil);
     record.tick(now, leading?.view ?? null);
     this.parts.memberChanges.tick(now, progress, leading);
     if (leading !== null) this.parts.voters.tick(leading);

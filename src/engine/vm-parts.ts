@@ -7,6 +7,7 @@ import type { TransferRecord } from '../transfer/types.js';
 import type { GuestPhase, HostReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import { Backups } from './backups/backups.js';
+import { hasMember } from '../guest/in-sync.js';
 import { InputBarrier } from './backups/input-barrier.js';
 import { OutputChecks } from './backups/outputs.js';
 import { PlannedTransfer } from './backups/planned-transfer.js';
@@ -224,6 +225,8 @@ function replicationParts(
   });
   const barrier = new InputBarrier(self, {
     transfer,
+    plane,
+    isFed: (peer) => hasMember(plane.progress().stream.fed, peer),
     capturedFor: () =>
       transfer.sessions
         .filter(({ phase }) => phase === 'resuming' || phase === 'confirming')

@@ -1,109 +1,123 @@
 /**
- * A number for each extent of the disks. Extents are kept in blocks, of which only the mixed ones are spelled out, so
- * finding or changing recent stamps costs what was written and not what the disks hold.
+ * A number for each extent of the disks, in a fixed amount of memory. Neighbouring extents share a cell, which is larger on
+ * larger disks, and a bounded number of extents have a newer stamp of their own. A stamp may therefore be too new, which costs
+ * a comparison and loses nothing.
  */
 import { assert } from '../lib/assert.js';
+import { bounds } from '../lib/bounds.js';
 import type { StampRun } from '../wire/disk-history.js';
 
-const blockExtents = 1024;
+/** A longer write to a part of a cell stamps all of it. */
+const exactRunMax = 64;
 
 export class ExtentStamps {
   readonly length: number;
-  /** By block. */
-  private readonly newest: Float64Array;
-  /** By block; absent: all its extents have its newest stamp. */
-  private readonly mixed = new Map<number, Float64Array>();
+  private readonly cellExtents: number;
+  private readonly cells: Float64Array;
+  /** By extent. Its stamp is the newer of this and its cell's. */
+  private readonly exact = new Map<number, number>();
 
   constructor(length: number) {
     this.length = length;
-    this.newest = new Float64Array(Math.ceil(length / blockExtents));
+    this.cellExtents = 2 ** Math.max(0, Math.ceil(Math.log2(length / bounds.diskStampCells)));
+    this.cells = new Float64Array(Math.ceil(length / this.cellExtents));
   }
 
+  /** Extents that have a newer stamp keep it. */
   fill(first: number, count: number, stamp: number): void {
     const end = first + count;
     assert(first >= 0 && end <= this.length, 'stamps are of extents of the disks');
     for (let at = first; at < end;) {
-      const block = Math.floor(at / blockExtents);
-      const base = block * blockExtents;
-      const until = Math.min(end, base + blockExtents);
-      this.fillBlock(block, at - base, until - base, stamp);
+      const cell = this.cellOf(at);
+      const until = Math.min(end, this.endOf(cell));
+      const isWhole = at === cell * this.cellExtents && until === this.endOf(cell);
+      if (isWhole || until - at > exactRunMax) this.raiseCell(cell, stamp);
+      else if (stamp > this.cells[cell]!) this.fillExactly(at, until, stamp);
       at = until;
     }
   }
 
-  /** Each stamp after `oldest` becomes what `change` makes of it. */
+  /** Each stamp after `oldest` becomes what `change` makes of it. That must keep their order. */
   update(oldest: number, change: (stamp: number) => number): void {
-    const changed = (stamp: number): number => (stamp > oldest ? change(stamp) : stamp);
-    for (let block = 0; block < this.newest.length; block++) {
-      if (this.newest[block]! <= oldest) continue;
-      const stamps = this.mixed.get(block);
-      if (stamps === undefined) this.newest[block] = changed(this.newest[block]!);
-      else this.store(block, stamps.map(changed));
-    }
+    const { cells, exact } = this;
+    for (let cell = 0; cell < cells.length; cell++)
+      if (cells[cell]! > oldest) cells[cell] = change(cells[cell]!);
+    for (const [extent, stamp] of exact) if (stamp > oldest) exact.set(extent, change(stamp));
   }
 
   /** The longest runs of equal stamps after `oldest`, in ascending order. */
   runsAfter(oldest: number): StampRun[] {
     const runs: [number, number, number][] = [];
-    const add = (first: number, count: number, stamp: number): void => {
-      const last = runs.at(-1);
-      if (last?.[2] === stamp && last[0] + last[1] === first) last[1] += count;
-      else if (stamp > oldest) runs.push([first, count, stamp]);
+    let at = 0;
+    const add = (until: number, stamp: number): void => {
+      if (until > at && stamp > oldest) {
+        const last = runs.at(-1);
+        if (last?.[2] === stamp && last[0] + last[1] === at) last[1] += until - at;
+        else runs.push([at, until - at, stamp]);
+      }
+      at = until;
     };
-    for (let block = 0; block < this.newest.length; block++) {
-      if (this.newest[block]! <= oldest) continue;
-      const base = block * blockExtents;
-      const stamps = this.mixed.get(block);
-      if (stamps === undefined) add(base, this.sizeOf(block), this.newest[block]!);
-      else for (let at = 0; at < stamps.length; at++) add(base + at, 1, stamps[at]!);
+    const extents = this.exactAfter(oldest);
+    for (let cell = 0, next = 0; cell < this.cells.length; cell++) {
+      const end = this.endOf(cell);
+      for (; next < extents.length && extents[next]! < end; next++) {
+        add(extents[next]!, this.cells[cell]!);
+        add(at + 1, this.exact.get(at)!);
+      }
+      add(end, this.cells[cell]!);
     }
     return runs;
   }
 
-  /** The first `most` extents of the range that have its newest stamp, unless that is 0. */
+  /** Up to `most` extents of the range that have its newest stamp, unless that is 0. Those that surely have it come first. */
   newestOf(first: number, count: number, most: number): number[] {
-    let [newest, extents] = [1, [] as number[]];
     const end = first + count;
-    for (let block = Math.floor(first / blockExtents); block * blockExtents < end; block++) {
-      const bound = this.newest[block]!;
-      if (bound < newest || (bound === newest && extents.length === most)) continue;
-      const base = block * blockExtents;
-      const stamps = this.mixed.get(block);
-      for (let at = Math.max(first, base); at < Math.min(end, base + blockExtents); at++) {
-        const stamp = stamps?.[at - base] ?? bound;
-        if (stamp > newest) [newest, extents] = [stamp, []];
-        if (stamp === newest && extents.length < most) extents.push(at);
-      }
+    const cells = this.cells.subarray(this.cellOf(first), this.cellOf(end - 1) + 1);
+    const exact = [...this.exact].filter(([extent]) => extent >= first && extent < end);
+    const ofCells = cells.reduce((stamp, one) => Math.max(stamp, one), 1);
+    const newest = exact.reduce((stamp, [, one]) => Math.max(stamp, one), ofCells);
+    const extents = new Set(exact.filter(([, stamp]) => stamp === newest).map(([extent]) => extent));
+    for (let at = first; at < end && extents.size < most;) {
+      if (this.cells[this.cellOf(at)] === newest) extents.add(at++);
+      else at = this.endOf(this.cellOf(at));
     }
-    return extents;
+    return [...extents].slice(0, most);
   }
 
-  private sizeOf(block: number): number {
-    return Math.min(blockExtents, this.length - block * blockExtents);
+  private cellOf(extent: number): number {
+    return Math.floor(extent / this.cellExtents);
   }
 
-  private fillBlock(block: number, from: number, until: number, stamp: number): void {
-    const before = this.newest[block]!;
-    if (until - from === this.sizeOf(block)) {
-      this.mixed.delete(block);
-      this.newest[block] = stamp;
-      return;
-    }
-    const stamps = this.mixed.get(block) ?? new Float64Array(this.sizeOf(block)).fill(before);
-    const lowers = stamp < before && stamps.subarray(from, until).includes(before);
-    this.mixed.set(block, stamps.fill(stamp, from, until));
-    if (lowers) this.store(block, stamps);
-    else this.newest[block] = Math.max(before, stamp);
+  private endOf(cell: number): number {
+    return Math.min((cell + 1) * this.cellExtents, this.length);
   }
 
-  private store(block: number, stamps: Float64Array): void {
-    let [oldest, newest] = [Infinity, 0];
-    for (const stamp of stamps) {
-      oldest = Math.min(oldest, stamp);
-      newest = Math.max(newest, stamp);
+  private raiseCell(cell: number, stamp: number): void {
+    if (stamp > this.cells[cell]!) this.cells[cell] = stamp;
+  }
+
+  /** The extents that are newer than `oldest` and than their cells, in ascending order. */
+  private exactAfter(oldest: number): Uint32Array {
+    const extents: number[] = [];
+    for (const [extent, stamp] of this.exact)
+      if (stamp > oldest && stamp > this.cells[this.cellOf(extent)]!) extents.push(extent);
+    return Uint32Array.from(extents).sort();
+  }
+
+  private fillExactly(first: number, end: number, stamp: number): void {
+    for (let at = first; at < end; at++) if (stamp > (this.exact.get(at) ?? 0)) this.exact.set(at, stamp);
+    if (this.exact.size > bounds.diskStampsExact) this.forgetOlderHalf();
+  }
+
+  private forgetOlderHalf(): void {
+    const stamps = Float64Array.from(this.exact.values()).sort();
+    const half = stamps.length >> 1;
+    const median = stamps[half]!;
+    let equal = half - stamps.indexOf(median);
+    for (const [extent, stamp] of this.exact) {
+      if (stamp > median || (stamp === median && equal-- <= 0)) continue;
+      this.raiseCell(this.cellOf(extent), stamp);
+      this.exact.delete(extent);
     }
-    this.newest[block] = newest;
-    if (oldest === newest) this.mixed.delete(block);
-    else this.mixed.set(block, stamps);
   }
 }

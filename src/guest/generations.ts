@@ -3,17 +3,18 @@
  *
  * Every checkpoint is a generation, numbered along a branch. A member that starts to send checkpoints forks a branch
  * with a random id, so numbers are never reused, not even by storage that was restored. Each member keeps its lineage,
- * and for each MiB of its disks the generation in which it last changed. A target adopts both from its source.
+ * and for each extent of its disks the generation in which it last changed, or a later one (extent-stamps.ts).
+ * A target adopts both from its source.
  *
  * Two members' disks can then differ only where either has a stamp after their newest common generation.
  */
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
-import type { Branch, DiskHistory, ExtentRun, StampRun } from '../wire/disk-history.js';
+import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import { ExtentStamps } from './extent-stamps.js';
 
 /** Of extents that were written since the last generation. */
-const unnumbered = Number.MAX_SAFE_INTEGER;
+export const unnumbered = Number.MAX_SAFE_INTEGER;
 /** Of those that were last written before a mark. */
 const marked = unnumbered - 1;
 
@@ -32,8 +33,8 @@ export class DiskGenerations {
   private branches: readonly Branch[] = [];
   /** The branch that this process has forked, and may extend. */
   private ownBranch: number | null = null;
-  /** In MiB. Extents are numbered through all disks, in their order. */
-  private sizes: readonly number[];
+  /** In MiB. Extents are numbered through all disks, in their order. Only `grow` changes it. */
+  sizes: readonly number[];
   private stamps: ExtentStamps;
   /** How many extents were reported as written, in all. */
   writes = 0;
@@ -98,12 +99,10 @@ export class DiskGenerations {
     this.branches = lineage;
   }
 
-  /** A bit for each extent, set where it has changed after `generation`. */
-  changedSince(generation: number): Uint8Array {
+  /** The extents that may have changed after `generation`, in ascending order. */
+  changedSince(generation: number): ExtentRun[] {
     assert(generation > 0, 'changes are counted from a generation');
-    const bits = new Uint8Array(Math.ceil(this.stamps.length / 8));
-    for (const [first, count] of this.stamps.runsAfter(generation)) setBits(bits, first, first + count);
-    return bits;
+    return this.stamps.runsAfter(generation).map(([first, count]) => [first, count]);
   }
 
   /** Extents of one disk, numbered from its start, that have its newest stamp. */
@@ -115,19 +114,7 @@ export class DiskGenerations {
 
   /** What a member that shares generation `since` lacks of this history; 0: all of it. */
   export(since: number): DiskHistory {
-    const { stamps } = this;
-    const exact = stamps.runsAfter(since);
-    const runs: StampRun[] = [];
-    // Too many runs are merged: a stamp that is too new costs a comparison, and loses nothing.
-    const step =
-      exact.length > bounds.diskStampRunsMax ? Math.ceil(stamps.length / bounds.diskStampRunsMax) : 1;
-    for (const [at, length, stamp] of exact) {
-      const [first, , before] = runs.at(-1) ?? [-step, 0, 0];
-      const joined = Math.min(Math.max(first + step - at, 0), length);
-      if (joined > 0) runs[runs.length - 1] = [first, at + joined - first, Math.max(before, stamp)];
-      if (joined < length) runs.push([at + joined, length - joined, stamp]);
-    }
-    return { sizes: this.sizes, lineage: this.branches, since, runs };
+    return { sizes: this.sizes, lineage: this.branches, since, runs: this.stamps.runsAfter(since) };
   }
 
   /** The disks here have become equal to those that the history is of. */
@@ -158,13 +145,6 @@ export class DiskGenerations {
   private clamp(newest: number): void {
     this.stamps.update(newest, () => newest);
   }
-}
-
-function setBits(bits: Uint8Array, first: number, end: number): void {
-  const [from, until] = [Math.ceil(first / 8), Math.floor(end / 8)];
-  bits.fill(0xff, from, until);
-  for (let at = first; at < Math.min(end, from * 8); at++) bits[at >> 3]! |= 1 << (at & 7);
-  for (let at = Math.max(first, until * 8); at < end; at++) bits[at >> 3]! |= 1 << (at & 7);
 }
 
 function sum(numbers: readonly number[]): number {

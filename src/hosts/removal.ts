@@ -11,7 +11,7 @@ import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
 /** What replicas of any release make in their directory. */
 const replicaFiles = [
-  'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse',
+  'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse|disk-history',
   'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
   '(disks|disk-identity|remembered|cluster-record|checked-paths|handover|backup-(targets|history))\\.json',
   '(admin|vm|qmp|qemu|ready|vnc|tty|in)\\.sock',
@@ -84,7 +84,9 @@ class Removal {
     this.directory = directory;
     this.spared = new Set(named.filter((path) => existsSync(path)).map((path) => realpathSync(path)));
     this.images = new Set(
-      places.flatMap(({ path, beside }) => [path, beside, `${beside}.journal`]).map((path) => basename(path)),
+      places
+        .flatMap(({ path, beside }) => [path, beside, `${beside}.journal`, `${beside}.intents`])
+        .map((path) => basename(path)),
     );
   }
 

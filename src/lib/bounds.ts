@@ -137,7 +137,12 @@ export const defaultBounds = {
   handoverRetryMs: 1000,
   /** Primaries that a disk's lineage remembers. A member that has missed more compares its whole disks. */
   diskBranchesMax: 24,
-  diskStampRunsMax: 128 * 1024,
+  /** Generations are kept for so many parts of the disks, and for so many of the extents that were written last. */
+  diskStampCells: 32 * 1024,
+  diskStampsExact: 16 * 1024,
+  /** A running replica stores its generations so often. A region of a disk is recorded as being written for so long. */
+  diskHistoryEveryMs: 30_000,
+  diskIntentTermMs: 60_000,
   /** Extents of 1 MiB by which a disk is recognised after a clean stop. */
   diskSampleExtents: 16,
   /** Pages by which a block device is recognised after a crash: so many are recorded, and it must hold one of the newest. */

@@ -4,6 +4,8 @@
  * same monotonic clock as ports/clock.
  */
 import type { NodeId } from '../consensus/types.js';
+import type { ExtentRun } from '../wire/disk-history.js';
+import type { IntentFiles } from './disk-notes.js';
 import type { DiskPlace } from '../lib/disks.js';
 import type { OutputApplication } from '../wire/output-check.js';
 import type { LogBase, LogTail } from '../wire/view-table.js';
@@ -74,6 +76,8 @@ export interface DataPlane extends StreamCommands {
   releaseOutput(view: View, rule: number, alone: boolean, relied: readonly Relied[]): void;
   /** Whether frames from the network are proposed when this replica leads. */
   admitInput(admit: boolean): void;
+  /** While no backup is active, a translated connection gets a receive window that only newer releases can hold. */
+  allowWideWindows(allowed: boolean): void;
   /** With `vm.backups: passive`, frames bypass the log unless this is required. */
   requireLoggedInput(required: boolean): void;
   /** `bootOp`: the newest vm-boot entry that this is said with knowledge of; an older one changes nothing while a guest boots. */
@@ -101,7 +105,7 @@ export interface DataPlane extends StreamCommands {
   /** Source: the target's memory, by its grants. */
   transferAttach(session: SessionId, inbox: Uint8Array, ram: Uint8Array): void;
   /** Source, before the first round: as `diskChanges` of TransferOpen. */
-  transferLimitDisks(session: SessionId, changes: Uint8Array): void;
+  transferLimitDisks(session: SessionId, changes: readonly ExtentRun[]): void;
   /** The file says which pages have changed since it was written last. */
   transferCollected(session: SessionId, file: string): void;
   /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. `from`: of `disks`, where the last such round has ended. */
@@ -206,8 +210,14 @@ export interface TransferOpen {
   readonly mustStage?: boolean;
   /** Sets of pages travel as runs, and not as bitmaps. The same on both sides. */
   readonly pageRuns?: boolean;
-  /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
-  readonly diskChanges?: Uint8Array | undefined;
+  /** Source: the target takes several questions about disks at once. */
+  readonly batches?: boolean;
+  /** Source: the VM lacks this backup, so the session uses the cores that are idle. */
+  readonly urgent?: boolean;
+  /** Target that is not `based`: what has changed on its disks since a common generation. Absent: compare all. */
+  readonly diskChanges?: readonly ExtentRun[] | undefined;
+  /** Target: what goes through the journal is recorded in these first. */
+  readonly intents?: IntentFiles | undefined;
   /** Target: the file through which staged pages and epochs reach its disks. */
   readonly journal?: string | undefined;
   /** Target: the file of the guest's UEFI variables, which is written together with the disks. */
@@ -307,6 +317,8 @@ export type PlaneEvent =
       readonly session: SessionId;
       readonly passed: number;
       readonly all: number;
+      /** The same of the memory. */
+      readonly memory: { readonly passed: number; readonly all: number };
     }
   | {
       readonly type: 'transfer-arrived';

@@ -1,5 +1,5 @@
 /** What each member of a VM with disks notes on a disk of its own, so that it outlives the loss of all hosts. */
-import type { NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
@@ -45,6 +45,34 @@ export interface DiskNotes {
   /** At a clean stop, when nothing writes to the disks any more. Throws what the file system says. */
   seal(history: DiskHistory): Promise<void>;
   readonly files: CheckpointFiles;
+  readonly crashRecord: CrashRecord;
+}
+
+/** native/vm/rings/intent_layout.h */
+export interface IntentFiles {
+  /** Of each disk; none if they cannot be kept. */
+  readonly paths: readonly string[];
+  /** For so long further writes to a region need no record. */
+  readonly termMs: Milliseconds;
+}
+
+/** What bounds the comparison after a crash: the disks' history as it was stored last, and the write intents since. */
+export interface CrashRecord {
+  readonly intents: IntentFiles;
+  readonly storeEveryMs: Milliseconds;
+  /** At this start: the last process's history, with all that may have been written since; null: nothing is known. */
+  readonly recovered: DiskHistory | null;
+  /** The last process's QEMU still exists, so `recovered` may lack writes that began after this time; null: it lacks none. */
+  readonly incompleteSince: Milliseconds | null;
+  /** Where a write may have begun at or after that time; null: anywhere. `sizes`: of the disks, in MiB. */
+  intendedSince(at: Milliseconds, sizes: readonly number[]): ExtentRun[] | null;
+  /**
+   * Fsyncs the images, and stores their history. It has every write that began before `knownUntil`, and the images have all that it
+   * names. One call at a time. Errors: those of the file system.
+   */
+  store(history: DiskHistory, knownUntil: Milliseconds): Promise<void>;
+  /** The next start compares the whole disks, whatever was stored or is being stored. Errors: those of the file system. */
+  drop(): Promise<void>;
 }
 
 /** The parts of a checkpoint's files that are about the history of the disks. All throw if a file is malformed. */

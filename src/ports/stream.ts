@@ -8,6 +8,8 @@ import type { ExtentRun } from '../wire/disk-history.js';
 export interface StreamCommands {
   /** Primary: the peer gets no more epochs. */
   streamDrop(peer: NodeId): void;
+  /** Primary: its guest has taken console input, numbered from 1. An epoch follows, and `epoch-covers` for each backup. */
+  streamCover(input: number): void;
   /**
    * A passive guest takes no more epochs. Answered by `epoch-settled` when the stream writes neither memory nor disks any
    * more, and has reported what it wrote. `withDevices`: their state is put into the sessions' file. One call at a time.
@@ -38,8 +40,15 @@ export interface EpochSettled {
 export type StreamEvent =
   /** Disk extents of 1 MiB that are in no dirty log. */
   | { readonly type: 'epoch-wrote'; readonly extents: readonly ExtentRun[] }
-  /** All extents up to this epoch are reported, and none after it. */
-  | { readonly type: 'epoch-anchor'; readonly branch: number; readonly epoch: number }
+  /** All extents up to this epoch are reported, and none after it. It has every write to the disks that began before `at`. */
+  | {
+      readonly type: 'epoch-anchor';
+      readonly branch: number;
+      readonly epoch: number;
+      readonly at: Milliseconds;
+    }
+  /** The peer holds an epoch with the console input up to this number. */
+  | { readonly type: 'epoch-covers'; readonly peer: NodeId; readonly input: number }
   | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }
   /** The passive guest here holds its first epoch of the primary of `view`, which began at `op`. */
   | { readonly type: 'epoch-continued'; readonly view: View; readonly op: Op }
@@ -65,6 +74,8 @@ export interface StreamProgress {
   readonly unflushedMs: number;
   /** Since when the guest here owes the stream a checkpoint; null: it owes none. */
   readonly requestedAt: Milliseconds | null;
+  /** The images here have every epoch that was reported before this time. */
+  readonly writtenUntil: Milliseconds;
   /** The epochs that this guest descends from, and since which its changes are known. */
   readonly lineage: readonly Branch[];
   readonly totals: StreamTotals;

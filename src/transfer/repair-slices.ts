@@ -6,6 +6,7 @@
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { RoundFigures } from '../ports/data-plane.js';
+import type { ExtentRun } from '../wire/disk-history.js';
 import type { TransferRecord } from './types.js';
 
 export class RepairSlices {
@@ -35,12 +36,9 @@ export class RepairSlices {
   }
 }
 
-/** A bit for each MiB of the disks, set within the slice. */
-export function extentsOfSlice(slice: number, sliceMiB: number, disksMiB: number): Uint8Array {
-  const bits = new Uint8Array(Math.ceil(disksMiB / 8));
-  const end = Math.min(slice * sliceMiB, disksMiB);
-  for (let at = (slice - 1) * sliceMiB; at < end; at++) bits[at >> 3]! |= 1 << (at & 7);
-  return bits;
+export function extentsOfSlice(slice: number, sliceMiB: number, disksMiB: number): ExtentRun[] {
+  const first = (slice - 1) * sliceMiB;
+  return first < disksMiB ? [[first, Math.min(sliceMiB, disksMiB - first)]] : [];
 }
 
 export function sum(a: RoundFigures, b: RoundFigures): RoundFigures {

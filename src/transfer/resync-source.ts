@@ -20,7 +20,7 @@ import type { SourceHost } from './session.js';
 import type {
   Answer,
   DiskDamage,
-  DiskProgress,
+  RoundProgress,
   PauseParts,
   ResyncSourceStep,
   TransferRecord,
@@ -40,7 +40,7 @@ const nothing: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
   ...{ digestNs: 0, waitNs: 0, refineNs: 0, moveNs: 0 },
 };
-export const noDisks: DiskProgress = { passed: 0, all: 0 };
+export const noProgress: RoundProgress = { passed: 0, all: 0 };
 
 /** What the resyncs of one source share. */
 export interface ResyncHost extends SourceHost {
@@ -65,7 +65,10 @@ export interface SourceStatus {
   readonly pages: number;
   readonly sent: number;
   readonly pendingPages: number;
-  readonly disks: DiskProgress;
+  /** Of the round that runs, which began at `roundAt`. */
+  readonly disks: RoundProgress;
+  readonly memory: RoundProgress;
+  readonly roundAt: Milliseconds;
   readonly startedAt: Milliseconds;
   readonly lagMs: Milliseconds;
   readonly lane: number;
@@ -109,7 +112,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   private heldAt: Milliseconds = 0;
   /** A resync of another backup would have been done so long ago. */
   lagMs: Milliseconds = 0;
-  private disks = noDisks;
+  private disks = noProgress;
+  private memory = noProgress;
   /** Of disks that were compared (`checked`). */
   private damage: DiskDamage = { pages: 0, first: [], next: 0 };
   /** Pages of the round that runs, and changed since it was begun. */
@@ -147,6 +151,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       sent: this.figures.sent,
       pendingPages: this.pendingPages,
       disks: this.disks,
+      memory: this.memory,
+      roundAt: this.stepAt,
       startedAt: this.startedAt,
       lagMs: this.lagMs,
       lane: this.lane,
@@ -165,7 +171,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.allowScan();
     if (cause === 'mended') this.slice = this.host.slices.next(this.peer);
     const brief = isBrief(this.reason) || cause === 'checked' || this.slice > 0;
-    this.emit({ type: 'open', lane, holdsInput: brief && this.target?.mustStage === true, key: this.key });
+    const holdsInput = brief && this.target?.mustStage === true;
+    const urgent = this.target?.spare === false && cause !== 'checked';
+    this.emit({ type: 'open', lane, holdsInput, urgent, key: this.key });
   }
 
   /** Whether the target's QEMU or disk hangs; null: this session does not show it. */
@@ -255,6 +263,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
         return;
       case 'progress':
         this.disks = answer;
+        this.memory = answer.memory ?? noProgress;
         return this.onProgress();
       case 'held':
         if (this.phase !== 'syncing') return;
@@ -380,7 +389,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
 
   private round(pages: RoundPages, final: boolean): void {
     this.rounds++;
-    this.disks = noDisks;
+    this.disks = this.memory = noProgress;
     if (pages !== 'disks') {
       this.roundPages = this.pendingPages;
       this.begunPages += pages === 'since-base' ? this.host.setting.changedSince(this.peer) : this.roundPages;

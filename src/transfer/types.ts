@@ -119,8 +119,8 @@ export interface TransferRecord extends Outcome, RoundFigures {
   readonly pauseParts: PauseParts;
 }
 
-/** Pages of disks that the round has passed, of all; of none: the round is not at the disks. */
-export interface DiskProgress {
+/** Pages that a round has passed, of all that it looks at. */
+export interface RoundProgress {
   readonly passed: number;
   readonly all: number;
 }
@@ -212,7 +212,7 @@ export type Answer =
   /** The last round no longer needs the guest. */
   | { readonly type: 'copied' }
   | { readonly type: 'differing'; readonly damage: DiskDamage }
-  | ({ readonly type: 'progress' } & DiskProgress)
+  | ({ readonly type: 'progress'; readonly memory?: RoundProgress } & RoundProgress)
   /** Delivery has stopped behind the vm-sync entry. */
   | { readonly type: 'held'; readonly op: Op }
   | { readonly type: 'sent'; readonly bytes: number; readonly covered: number }
@@ -274,7 +274,7 @@ export type GuestStep = { readonly type: 'collect' | 'pause' | 'save' | 'resume'
 
 export type ResyncSourceStep =
   /** `holdsInput`: input waits before the paused target would miss too much of it to keep its guest. */
-  | (OpenStep & { readonly lane: number; readonly holdsInput: boolean })
+  | (OpenStep & { readonly lane: number; readonly holdsInput: boolean; readonly urgent: boolean })
   | GuestStep
   /** Native: the common point with the peer is this epoch. */
   | { readonly type: 'rebase'; readonly epoch: number }

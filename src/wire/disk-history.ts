@@ -1,4 +1,4 @@
-/** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and a clean stop stores it. */
+/** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and as it is stored. */
 import { isCount } from './unpacked.js';
 
 export type Branch = readonly [id: number, first: number, last: number];

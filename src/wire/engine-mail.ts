@@ -45,6 +45,12 @@ export const largeGuestProtocol = 12;
 /** The protocol that added adopted guests, departures and the side channel. */
 export const adoptionProtocol = 13;
 
+/** From this protocol on, the target of a resync takes several questions about its disks at once. */
+export const diskBatchProtocol = 13;
+
+/** From this protocol on, a replica holds 2 MiB of a connection's input for its guest, not 512 KiB. */
+export const wideWindowProtocol = 13;
+
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',

@@ -8,6 +8,7 @@
 
 #include <cstring>
 #include <memory>
+#include <random>
 #include <string>
 #include <vector>
 
@@ -53,7 +54,7 @@ struct Pair {
     std::string grants[2];
     for (falcon::PeerId member : {0, 1}) {
       const std::string path = directory + "/inbox" + std::to_string(member);
-      CHECK(inboxes[member].Make(path, 8 << 20).ok());
+      CHECK(inboxes[member].Make(path, 12 << 20).ok());
       CHECK(fabrics[member]
                 ->Expose(1, static_cast<falcon::PeerId>(1 - member), inboxes[member].exposed(),
                          &grants[member])
@@ -129,7 +130,8 @@ struct Pair {
 
   falcon::Status Open(bool keep) {
     source = std::make_unique<DiskSource>(
-        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key}, Places("source", false));
+        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key, batches},
+        Places("source", false));
     target = std::make_unique<DiskTarget>(
         DiskSession{7, &aside, &inboxes[1], writers[1].get(), key}, Places("target", keep));
     target->Since(Guest(target_changed), kRamPages);
@@ -145,6 +147,7 @@ struct Pair {
       int done = 0;
       if (falcon::Status s = source->Step(1 << 20, &done); !s.ok()) return s;
       if (falcon::Status s = target->Step(1 << 20, &done); !s.ok()) return s;
+      ++steps;
       network.DeliverEverything();
       for (auto& fabric : fabrics) fabric->Poll();
     }
@@ -162,6 +165,8 @@ struct Pair {
   }
 
   std::vector<size_t> disk_pages;
+  bool batches = true;
+  size_t steps = 0;  // each moves what both sides have posted
   std::string directory;
   std::vector<std::string> used;
   std::vector<DiskImage> sources{disk_pages.size()}, targets{disk_pages.size()};
@@ -191,6 +196,46 @@ TEST(what_differs_goes_over_and_nothing_else) {
   CHECK(pair.Equal());
   CHECK(pair.Figures().pages == 7);
   CHECK(pair.Figures().equal == 3);
+}
+
+TEST(a_batch_of_windows_takes_one_round_trip_and_an_older_target_gets_none) {
+  constexpr size_t kWindows = 40;
+  std::vector<size_t> steps;
+  for (const bool batches : {false, true}) {
+    Pair pair({kWindows * kWindowPages, 64});
+    pair.batches = batches;
+    for (size_t window = 0; window < kWindows; ++window) {
+      pair.Write(pair.sources, 0, window * kWindowPages + window, 1);
+      pair.Write(pair.targets, 0, window * kWindowPages + (window % 3 == 0 ? window : 500), 1);
+    }
+    REQUIRE(pair.Open(true).ok());
+    REQUIRE(pair.Sweep().ok());
+    CHECK(pair.Figures().equal == 14);
+    CHECK(pair.Figures().sent == 2 * (kWindows - 14));
+    CHECK(pair.source->progress()[0] == kWindows * kWindowPages);
+    pair.Apply();
+    CHECK(pair.Equal());
+    steps.push_back(pair.steps);
+  }
+  CHECK(steps[0] > 5 * steps[1]);
+}
+
+TEST(pages_that_fill_several_turns_all_arrive) {
+  Pair pair({20 * kWindowPages, 64});
+  std::vector<std::byte> noise(kWindowPages * kPageBytes);
+  std::mt19937 random(1);
+  for (std::byte& one : noise) one = static_cast<std::byte>(random());
+  for (size_t window = 0; window < 20; window += 3) {
+    noise[0] = static_cast<std::byte>(window);
+    REQUIRE(pair.sources[0].Write(window * kWindowPages, noise).ok());
+  }
+  pair.changed[0].SetAll();
+  REQUIRE(pair.Open(false).ok());
+  pair.source->Hurry(true);
+  pair.target->Hurry(true);
+  REQUIRE(pair.Sweep().ok());
+  CHECK(pair.Figures().sent == 7 * kWindowPages);
+  CHECK(pair.Equal());
 }
 
 TEST(a_disk_that_is_kept_changes_when_all_is_there) {

@@ -148,10 +148,10 @@ TEST(the_history_has_all_of_a_range) {
   falcon::Aside aside(false);
   EpochHistory history(&events, &aside);
   history.Begin(kShape);
-  history.Complete(HeaderOf(1, 1));
+  history.Complete(HeaderOf(1, 1), 0);
   history.Written(falcon::PageRun{64 + 255, 258}, 2);
   history.ReportExtents();
-  history.Complete(HeaderOf(1, 2));
+  history.Complete(HeaderOf(1, 2), 0);
   const std::array<uint32_t, 2> extents{0, 3};
   CHECK(std::ranges::equal(events.queue().front().bytes, std::as_bytes(std::span(extents))));
   CHECK(history.unreported_pages() == 258);
@@ -164,10 +164,10 @@ TEST(only_memory_that_the_last_epoch_wrote_counts_as_rewritten) {
   EpochHistory history(&events, &aside);
   history.Begin(kShape);
   history.Written(1, 1);
-  history.Complete(HeaderOf(1, 1));
+  history.Complete(HeaderOf(1, 1), 0);
   history.Written(2, 2);
   history.Written(kShape.ram_pages, 2);
-  history.Complete(HeaderOf(1, 2));
+  history.Complete(HeaderOf(1, 2), 0);
   CHECK(history.InLastEpoch(2));
   CHECK(!history.InLastEpoch(1));
   CHECK(!history.InLastEpoch(kShape.ram_pages));
@@ -180,16 +180,17 @@ TEST(the_history_of_the_largest_guest_costs_what_was_written) {
   falcon::Aside aside(false);
   EpochHistory history(&events, &aside);
   history.Begin({kRam, kRam + kDisk});
-  history.Complete(HeaderOf(1, 1));
+  history.Complete(HeaderOf(1, 1), 0);
   history.Written(falcon::PageRun{kRam + 64, kDisk - 128}, 2);
   history.ReportExtents();
-  history.Complete(HeaderOf(1, 2));
+  history.Complete(HeaderOf(1, 2), 0);
   history.Written(kRam - 1, 3);
   history.Written(kRam + kDisk / 2, 3);
-  history.Complete(HeaderOf(1, 3));
+  history.Complete(HeaderOf(1, 3), 0);
   CHECK(events.queue().front().bytes.size() == 2 * sizeof(uint32_t));
-  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == kDisk - 127);
-  CHECK(history.ChangedSince(2).value_or(PageSet()).Count() == 65);
+  // The disk has 2^20 stamps, whatever its size.
+  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == kDisk + 1);
+  CHECK(history.ChangedSince(2).value_or(PageSet()).Count() == (kDisk >> 20) + 1);
   CHECK(history.ChangedSince(3).value_or(PageSet(1)).Empty());
 }
 
@@ -296,7 +297,7 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   history.Begin(kShape);
   for (uint64_t epoch = 5; epoch <= 7; ++epoch) {
     history.Written(epoch, epoch);
-    history.Complete(HeaderOf(100, epoch));
+    history.Complete(HeaderOf(100, epoch), 0);
   }
   // Its guest is activated, and becomes the source of another stream.
   PageSet own(kShape.pages);
@@ -304,7 +305,7 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   history.Collected(own);
   history.Begin(kShape);
   history.Written(21, 8);
-  history.Complete(HeaderOf(200, 8));
+  history.Complete(HeaderOf(200, 8), 0);
   CHECK(changed(5) == 4);
   CHECK(changed(7) == 2);
   CHECK(!history.ChangedSince(4).has_value());
@@ -330,7 +331,7 @@ TEST(a_disk_extent_is_reported_again_after_a_generation_may_have_been_made) {
   CHECK(reported());
   EpochHeader anchor = HeaderOf(1, 1);
   anchor.anchor = 1;
-  history.Complete(anchor);
+  history.Complete(anchor, 0);
   CHECK(reported());
 }
 

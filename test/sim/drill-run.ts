@@ -54,6 +54,7 @@ export interface DrillResult extends CheckpointCounts {
   readonly toleratedDeaths: number;
   readonly boots: number;
   readonly unflushedLost: number;
+  readonly recoveredHistories: number;
   readonly guardDecisions: number;
 }
 
@@ -241,6 +242,7 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
       toleratedDeaths: drill.toleratedDeaths,
       boots: judge.boots,
       unflushedLost: world.unflushedLost,
+      recoveredHistories: world.recoveredHistories,
       guardDecisions: Object.values(world.decisions).reduce((sum, count) => sum + count),
     };
   } catch (error) {

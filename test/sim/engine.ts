@@ -1,5 +1,5 @@
 /** The simulator's access to the engine: it stands in for falcond's wiring, status and admin requests. */
-import { writeFileSync } from 'node:fs';
+import { rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
@@ -25,7 +25,7 @@ import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord, VerifyRecord } from '../../src/transfer/types.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
-import { backupPolicy, bootTimes, guard, scaled, watchfulGuard } from './settings.js';
+import { backupPolicy, bootTimes, crashRecord, guard, scaled, watchfulGuard } from './settings.js';
 import type { SimNode, World } from './world.js';
 
 const nsPerMs = 1e6;
@@ -201,9 +201,24 @@ function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteF
         replaceSector(path, line);
       },
       removeJournal: (disks) => Promise.resolve(removeJournal(disks)),
+      ...crashRecord,
+      syncImage: async (path) => {
+        await node.storageTime.take(node.storageTime.fileFsyncMs, () => node.faults.imageVolume === 'hung');
+        world.sim.syncDisk(node.id);
+        return statSync(path).mtimeMs;
+      },
+      replaceFile: async (path, bytes) => {
+        await world.writeDirectory(node, replacedFile);
+        writeFileSync(path, bytes);
+      },
+      removeFile: async (path) => {
+        await world.writeDirectory(node, { fsyncs: 1, allocates: false });
+        rmSync(path, { force: true });
+      },
     },
     { hasOrphan: node.guest?.survival.orphan != null },
   );
+  if (notes.crashRecord.recovered !== null) world.recoveredHistories++;
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
   // The seed fixes neither when a background write lands, nor the wall clock that file times are compared with.
   notes.beat = (note) =>

@@ -18,6 +18,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 
+import { crashRecordName } from '../../src/adapters/disks/crash-record.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 
@@ -84,6 +85,7 @@ export class HostStorage {
     } finally {
       closeSync(file);
     }
+    this.noticeForeignWrite();
   }
 
   /** Every file but the image, by path. */
@@ -96,6 +98,12 @@ export class HostStorage {
   writeMetadata(files: ReadonlyMap<string, Buffer>): void {
     for (const path of this.readMetadata().keys()) rmSync(path);
     for (const [path, content] of files) writeFileSync(path, content);
+    this.noticeForeignWrite();
+  }
+
+  /** A replica sees it by the image's times, which are those of no simulated clock. */
+  private noticeForeignWrite(): void {
+    rmSync(join(this.directory, crashRecordName), { force: true });
   }
 
   /** A new host, whose configuration has a disk of `bytes`. */

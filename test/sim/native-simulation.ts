@@ -120,7 +120,9 @@ export interface NativeSimulation {
   stopGuest(node: number): void;
   runGuest(node: number, run: boolean): void;
   hangGuest(node: number, hung: boolean): void;
-  attachDisk(node: number, path: string, bytes: number): void;
+  attachDisk(node: number, path: string, bytes: number, intents: string, intentTermNs: number): void;
+  /** An fsync of the image that is not the guest's. */
+  syncDisk(node: number): void;
   writeUnflushed(node: number, slot: number, value: number): void;
   /** Returns how many writes were lost. */
   loseUnflushed(node: number): number;

@@ -99,6 +99,8 @@ export const guard = {
 export const watchfulGuard = { ...guard, silentMs: 400, muteMs: 100, provenMs: 450 } as const;
 
 /** The ring is so small that most epochs arrive in pieces. */
+export const crashRecord = { storeEveryMs: 60, intentTermMs: 40 } as const;
+
 export const stream = { streamRingBytes: 8 << 10, streamStuckNs: 1e9, streamAnchorNs: 50e6 } as const;
 /** Together less than any guest's memory with its devices. */
 export const stagedPages = 48;

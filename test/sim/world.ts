@@ -10,6 +10,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
+import { intentsOf } from '../../src/adapters/disks/write-intents.js';
 import { convertEvent } from '../../src/adapters/addon/native-plane.js';
 import { progressBuffer, readProgress } from '../../src/adapters/addon/plane-progress.js';
 import { defaultTiming } from '../../src/api/config/config.js';
@@ -39,6 +40,7 @@ import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
 import type { SimPaths } from './paths.js';
 import {
+  crashRecord,
   agree,
   configOf,
   overshootPages,
@@ -193,6 +195,8 @@ export class World {
   readonly forkedBoots = new Set<number>();
   /** Writes of guests that a power loss has undone. */
   unflushedLost = 0;
+  /** Starts after a crash that knew where the disks may have changed. */
+  recoveredHistories = 0;
   /** Sees what each data plane reports to its engine. */
   onPlaneEvent: (node: SimNode, event: PlaneEvent) => void = () => undefined;
   private synced = 0;
@@ -444,7 +448,8 @@ export class World {
           if (node.faults.hypervisorHangs) this.setFaults(node, { hypervisorHangs: false });
         },
         disks: node.storage?.places ?? [],
-        attachDisk: ({ path, bytes }) => sim.attachDisk(id, path, bytes),
+        attachDisk: (place) =>
+          sim.attachDisk(id, place.path, place.bytes, intentsOf(place), crashRecord.intentTermMs * nsPerMs),
         readImage: (path) => sim.readImage(path),
         startGuest: (path, pages, seed) => sim.startGuest(id, path, pages, seed),
         reattachGuest: (seed) => sim.reattachGuest(id, seed),

@@ -14,6 +14,7 @@ export const noStream: StreamProgress = {
   unflushedMs: 0,
   disksHang: false,
   requestedAt: null,
+  writtenUntil: 0,
   lineage: [],
   totals: { epochs: 0, pages: 0, bytes: 0, pauseMs: 0 },
 };

@@ -40,6 +40,9 @@ function barrierRig() {
     input: () => void barrier.request().then((mayShow) => rig.outcomes.push(mayShow)),
     captured: [] as number[],
     spared: [] as number[],
+    fed: [] as number[],
+    epochs: [] as number[],
+    covered: (peer: number, input: number) => barrier.covered(peer, input),
     async tick() {
       await turn();
       barrier.tick();
@@ -48,6 +51,8 @@ function barrierRig() {
     },
   };
   const barrier = new InputBarrier(0, {
+    plane: { streamCover: (input) => rig.epochs.push(input) },
+    isFed: (peer) => rig.fed.includes(peer),
     capturedFor: () => rig.captured,
     isSpared: (peer) => rig.spared.includes(peer),
     transfer: {
@@ -71,6 +76,22 @@ void t.test('input waits for every backup with a guest, and a deposed primary sh
   t.same(await rig.tick(), []);
   rig.standings = null;
   t.same(await rig.tick(), [false]);
+});
+
+void t.test('a passive backup gets an epoch, and a resync only once it has left the stream', async (t) => {
+  const rig = barrierRig();
+  rig.fed = [1, 2];
+  rig.input();
+  rig.input();
+  rig.covered(1, 2);
+  t.same(await rig.tick(), []);
+  rig.covered(2, 1);
+  t.same([await rig.tick(), rig.epochs, rig.resyncs], [[true], [1, 2], []]);
+  rig.fed = [1];
+  await rig.tick();
+  t.match(rig.resyncs, [{ peer: 2 }]);
+  rig.resyncs[0]!.end(true);
+  t.same(await rig.tick(), [true, true]);
 });
 
 void t.test('a reserved backup is left alone unless it is in sync', async (t) => {

@@ -18,6 +18,7 @@ class Notes implements DiskNotes {
   full = false;
   readonly sealed = null;
   readonly files = checkpointFiles;
+  readonly crashRecord = {} as DiskNotes['crashRecord'];
   readonly pulses: number[] = [];
   readonly beat = ({ servedOp }: DiskNote): void => void this.pulses.push(servedOp);
   readonly seal = (): Promise<void> => Promise.resolve();

@@ -4,6 +4,7 @@ import t from 'tap';
 import { dirtyExtentsOf } from '../../src/adapters/disks/dirty-log.js';
 import { ExtentStamps } from '../../src/guest/extent-stamps.js';
 import { DiskGenerations } from '../../src/guest/generations.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { Random } from '../../src/lib/random.js';
 
@@ -18,7 +19,7 @@ void t.test('stamps are those of a plain array', async (t) => {
     const stamp = random.below(6);
     if (random.chance(0.8)) {
       stamps.fill(first, end - first, stamp);
-      plain.fill(stamp, first, end);
+      for (let at = first; at < end; at++) plain[at] = Math.max(plain[at]!, stamp);
     } else {
       stamps.update(stamp, (one) => one - 1);
       plain.forEach((one, at) => (plain[at] = one > stamp ? one - 1 : one));
@@ -34,6 +35,35 @@ void t.test('stamps are those of a plain array', async (t) => {
     if (stamps.newestOf(from, 1500, 20).join() !== extents.join()) wrong++;
   }
   t.equal(wrong, 0);
+});
+
+void t.test('on a large disk a stamp is never too old, and recent ones are exact', async (t) => {
+  const random = new Random(2);
+  const stamps = new ExtentStamps(2 ** 24 + 5);
+  const plain = new Map<number, number>();
+  const generations = 200;
+  for (let stamp = 1; stamp <= generations; stamp++) {
+    for (let write = 0; write < 500; write++) {
+      const count = stamp < generations - 1 && random.chance(0.01) ? 1 + random.below(700) : 1;
+      const first = random.below(stamps.length - count + 1);
+      stamps.fill(first, count, stamp);
+      for (let at = first; at < first + count; at++) plain.set(at, stamp);
+    }
+  }
+  const runs = stamps.runsAfter(0);
+  t.ok(runs.length <= bounds.diskStampCells + 2 * bounds.diskStampsExact, `${runs.length} runs`);
+  let [next, tooOld] = [0, 0];
+  for (const [extent, stamp] of [...plain].sort((a, b) => a[0] - b[0])) {
+    while (runs[next]![0] + runs[next]![1] <= extent) next++;
+    if (runs[next]![0] > extent || runs[next]![2] < stamp) tooOld++;
+  }
+  t.equal(tooOld, 0);
+  const newest = [...plain].filter(([, stamp]) => stamp === generations).map(([extent]) => extent);
+  t.equal(
+    stamps.runsAfter(generations - 1).reduce((sum, [, count]) => sum + count, 0),
+    newest.length,
+  );
+  t.same(new Set(stamps.newestOf(0, stamps.length, 4096)), new Set(newest));
 });
 
 void t.test('the history of a disk of 64 TiB holds what was written', async (t) => {

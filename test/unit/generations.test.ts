@@ -28,7 +28,7 @@ class Member {
     const common = commonGeneration(target.generations.lineage, this.generations.lineage);
     const maps = common === 0 ? null : [this, target].map((one) => one.generations.changedSince(common));
     const compared = [...this.disk.keys()].filter(
-      (at) => maps?.some((bits) => (bits[at >> 3]! >> (at & 7)) & 1) ?? true,
+      (at) => maps?.flat().some(([first, count]) => first <= at && at < first + count) ?? true,
     );
     for (const at of compared) target.disk[at] = this.disk[at]!;
     this.generations.advance(id);
@@ -86,7 +86,11 @@ void t.test('a disk that grows keeps its history', async (t) => {
   ]);
   generations.grow(0, 8, true);
   generations.grow(1, 6, false);
-  t.same([...generations.changedSince(1)], [0b10, 0b110010]);
+  t.same(generations.changedSince(1), [
+    [1, 1],
+    [9, 1],
+    [12, 2],
+  ]);
 });
 
 void t.test('disks are equal after every resync, through forks, crashes and restores', async (t) => {

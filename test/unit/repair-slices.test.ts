@@ -88,10 +88,7 @@ void t.test('a failed slice makes way for ordinary checkpoints', async (t) => {
 
 void t.test('the slices cover the disks once', async (t) => {
   t.same(
-    [1, 2].map((slice) => [...extentsOfSlice(slice, 6, 10)]),
-    [
-      [0x3f, 0],
-      [0xc0, 0x03],
-    ],
+    [1, 2, 3].map((slice) => extentsOfSlice(slice, 6, 10)),
+    [[[0, 6]], [[6, 4]], []],
   );
 });

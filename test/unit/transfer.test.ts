@@ -8,7 +8,7 @@ import t from 'tap';
 import type { Cause } from '../../src/backups/types.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { damaged, noDisks } from '../../src/transfer/resync-source.js';
+import { damaged, noProgress } from '../../src/transfer/resync-source.js';
 import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
@@ -443,7 +443,7 @@ void t.test('the guest resumes once its last pages are copied, however long the 
   t.equal(out.at(-1)?.type, 'resume');
   step(27, { type: 'resumed' });
   for (let now = 1000; now < 60_000; now += 1000) {
-    step(now, { type: 'progress', ...noDisks });
+    step(now, { type: 'progress', ...noProgress });
     tick(now);
   }
   step(60_000, { type: 'round-done', figures });
@@ -593,7 +593,7 @@ void t.test('a round of a large guest may take longer than any other step', (t) 
   target.step({ type: 'mail', now: 2, from: 0, message: offer }, taken);
   target.step({ type: 'prepared', now: 3, session, based: false }, taken);
   target.step({ type: 'opened', now: 4, session, inbox: none, ram: none, beside: true }, taken);
-  target.step({ type: 'progress', now: 5, session, ...noDisks }, taken);
+  target.step({ type: 'progress', now: 5, session, ...noProgress }, taken);
   look(60_000);
   t.equal(target.status?.phase, 'filling', 'the target waits for the pages');
   look(10 * 60_000);
@@ -614,7 +614,7 @@ void t.test('a round over a slow link lasts as long as its pages keep leaving', 
   target.step({ type: 'prepared', now: 6, session, based: false }, []);
   target.step({ type: 'opened', now: 7, session, inbox: none, ram: none, beside: true }, []);
   for (let now = 1000; now < 10 * 60_000; now += 1000) {
-    source.step({ type: 'progress', now, session, ...noDisks }, out);
+    source.step({ type: 'progress', now, session, ...noProgress }, out);
     tick(now);
     deliver(now);
   }

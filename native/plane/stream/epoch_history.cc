@@ -1,6 +1,7 @@
 #include "plane/stream/epoch_history.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
 namespace falcon {
@@ -9,6 +10,8 @@ void EpochHistory::Begin(const GuestShape& shape) {
   if (stamps_ != nullptr && shape == shape_) return;
   Forget();
   shape_ = shape;
+  disk_stamp_pages_ =
+      std::max(kDiskStampPages, std::bit_ceil((shape.pages - shape.ram_pages) / kDiskStampsMost));
   stamps_ = std::make_unique<PageStamps>(StampOf(shape.pages) + 1);
   reported_ = new_extents_ = PageSet((shape.pages - shape.ram_pages) / kExtentPages + 1);
 }
@@ -25,12 +28,12 @@ void EpochHistory::ForgetExtents() { reported_ = PageSet(reported_.pages()); }
 
 size_t EpochHistory::StampOf(uint64_t page) const {
   const size_t ram = shape_.ram_pages;
-  return page < ram ? page : ram + (page - ram) / kDiskStampPages;
+  return page < ram ? page : ram + (page - ram) / disk_stamp_pages_;
 }
 
 size_t EpochHistory::PageOf(size_t stamp) const {
   const size_t ram = shape_.ram_pages;
-  return stamp < ram ? stamp : std::min(ram + (stamp - ram) * kDiskStampPages, shape_.pages);
+  return stamp < ram ? stamp : std::min(ram + (stamp - ram) * disk_stamp_pages_, shape_.pages);
 }
 
 void EpochHistory::Stamp(PageRun run, uint64_t epoch) {
@@ -67,10 +70,12 @@ void EpochHistory::ReportExtents() {
   events_->Emit(PlaneEvent::Kind::kEpochWrote).bytes.assign(bytes.begin(), bytes.end());
 }
 
-void EpochHistory::Complete(const EpochHeader& epoch) {
+void EpochHistory::Complete(const EpochHeader& epoch, Nanoseconds at) {
   if (epoch.anchor != 0) {
     ForgetExtents();
-    events_->Emit(PlaneEvent::Kind::kEpochAnchor).numbers = {epoch.branch, epoch.number};
+    PlaneEvent& event = events_->Emit(PlaneEvent::Kind::kEpochAnchor);
+    event.numbers = {epoch.branch, epoch.number};
+    event.at = at;
   }
   if (stamps_ == nullptr) return;
   if (lineage_.back().id != epoch.branch)

@@ -33,8 +33,9 @@ class EpochHistory {
   void Prefetch(uint64_t page) const;
   // After Written: emits the disk extents that are new.
   void ReportExtents();
-  // After ReportExtents: the guest here has had this epoch.
-  void Complete(const EpochHeader& epoch);
+  // After ReportExtents: the guest here has had this epoch, which has every write to the disks that
+  // began before `at`.
+  void Complete(const EpochHeader& epoch, Nanoseconds at);
   void SetExact(bool exact) { exact_ = exact; }
   // QEMU has reported these to a session.
   void Collected(const PageSet& pages);
@@ -59,8 +60,9 @@ class EpochHistory {
   [[nodiscard]] bool disks_written() const { return !reported_.Empty() || !new_extents_.Empty(); }
 
  private:
-  // Disks are large, so neighbouring pages of theirs share a stamp.
+  // Neighbouring pages of the disks share a stamp: at least so many, and more on large disks.
   static constexpr size_t kDiskStampPages = 64;
+  static constexpr size_t kDiskStampsMost = size_t{1} << 20;
   static constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
 
   [[nodiscard]] size_t StampOf(uint64_t page) const;
@@ -72,6 +74,7 @@ class EpochHistory {
   PlaneEvents* events_;
   Aside* aside_;
   GuestShape shape_;
+  size_t disk_stamp_pages_ = kDiskStampPages;
   std::unique_ptr<PageStamps> stamps_;  // null: there is no lineage
   EpochLineage lineage_{};
   bool exact_ = false;

@@ -215,7 +215,7 @@ void Standby::Apply(Nanoseconds now) {
   }
   if (applied_ < epoch_.changes.size()) return;
   history.ReportExtents();
-  history.Complete(epoch_.header);
+  history.Complete(epoch_.header, now);
   history.SetExact(true);
   received_bytes_ = 0;
   if (received_.capacity() > parts_.port->checkpoints().size().budget * kPageBytes)

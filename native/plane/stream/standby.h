@@ -46,6 +46,7 @@ class Standby {
   // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
   [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
   [[nodiscard]] Nanoseconds flushed_at() const { return flushed_at_; }
+  [[nodiscard]] const StandbyDisks& disks() const { return disks_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.
   [[nodiscard]] Status WriteDevices() { return devices_.WriteFile(true); }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;

@@ -53,6 +53,10 @@ void StandbyDisks::Recycle() {
 
 uint64_t StandbyDisks::first_volatile() const { return writing_ != 0 ? writing_ : gathering_; }
 
+Nanoseconds StandbyDisks::WrittenUntil(Nanoseconds now) const {
+  return writing_since_.value_or(batch_ != nullptr ? batch_since_ : now);
+}
+
 void StandbyDisks::BeginBatch(Nanoseconds now) {
   if (batch_ != nullptr) return;
   batch_ = spare_ != nullptr ? std::move(spare_) : std::make_shared<DiskBatch>();
@@ -94,6 +98,7 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
   waited_ = now - moved_at_;
   if (!idle) return status;
+  writing_since_.reset();
   NoteWritten(now);
   Recycle();
   closed_ = closing_;
@@ -106,6 +111,8 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   writing_ = std::exchange(gathering_, 0);
   if (batch_ != nullptr) {
     batch_->atomic = writing_ != 0;
+    batch_->began = now;
+    writing_since_ = batch_since_;
     ++batches_;
     written_pages_ = batch_->pages.size();
     written_since_ = now;

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <unordered_map>
 #include <vector>
 
@@ -36,6 +37,8 @@ class StandbyDisks {
 
   // The first epoch whose flushed pages a power cut would lose; 0: none.
   [[nodiscard]] uint64_t first_volatile() const;
+  // The images have all pages that were placed before the returned time.
+  [[nodiscard]] Nanoseconds WrittenUntil(Nanoseconds now) const;
 
   // An epoch waits for the batch that gathers.
   [[nodiscard]] bool flushed() const { return gathering_ != 0; }
@@ -63,6 +66,7 @@ class StandbyDisks {
   std::shared_ptr<DiskBatch> batch_, written_, spare_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
+  std::optional<Nanoseconds> writing_since_;  // `batch_since_` of the batch that is being written
   // The first epochs that wait for `batch_`, and for the batch that is being written; 0: none.
   uint64_t gathering_ = 0, writing_ = 0;
   uint64_t batches_ = 0;

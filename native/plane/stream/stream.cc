@@ -108,7 +108,9 @@ Nanoseconds Stream::NextDeadline(Nanoseconds now) const {
 void Stream::FillSnapshot(PlaneSnapshot* plane) const {
   StreamSnapshot* snapshot = &plane->stream;
   const GuestPort& port = *parts_.port;
-  sender_.FillSnapshot(plane, sender_.streaming() ? clock_->Now() : 0);
+  const Nanoseconds now = clock_->Now();
+  sender_.FillSnapshot(plane, now);
+  snapshot->written_until = standby_ == nullptr ? now : standby_->disks().WrittenUntil(now);
   snapshot->lineage = history_.lineage();
   snapshot->disks_hang = standby_ != nullptr && standby_->disks_hang();
   snapshot->must_replay =

@@ -32,6 +32,9 @@ class Stream {
 
   // ---- commands
   void Drop(PeerId peer);
+  // The guest has taken console input, numbered from 1. An epoch follows as it does for output, and
+  // kEpochCovers reports each backup that holds it.
+  void Cover(uint64_t input) { sender_.Cover(input); }
   // Slow storage lengthens `stream_stuck` by so much.
   void Allow(Nanoseconds extra) { options_.stream_stuck += extra - std::exchange(allowed_, extra); }
   // Ends the standby. Answered by kEpochSettled when the stream writes neither memory nor disks any

@@ -22,6 +22,7 @@ void StreamFeed::Join(Op since, uint64_t first) {
   to_.generation = link.generation;
   since_ = since;
   first_ = first;
+  input_ = 0;
   window_ = {parts_.fabric, to_.peer};
   ring_.Reset(link.connection, since, options.stream_ring_bytes,
               {0, StreamLayout(options).RingAt(options.self)});
@@ -78,6 +79,11 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
     if (epoch.holders == 0) limit_->Acknowledged(epoch.load, now);
     if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
     parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
+    if (std::exchange(input_, epoch.input) != epoch.input) {
+      PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochCovers);
+      event.peer = to_.peer;
+      event.op = epoch.input;
+    }
     backlog_bytes_ -= epoch.records->bytes();
     // It has arrived, so it has left. With verbs the completion may come much later.
     if (!leaving_.empty() && leaving_.front().epoch.get() == &epoch)

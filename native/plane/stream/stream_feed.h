@@ -16,6 +16,7 @@ namespace falcon {
 struct Epoch {
   uint64_t number = 0;
   uint64_t covered = 0;  // the last output that it covers
+  uint64_t input = 0;    // the last console input that it has
   Op op = 0;
   std::unique_ptr<EpochRecords> records;
   EpochLoad load;
@@ -80,6 +81,7 @@ class StreamFeed {
   LinkWindow window_;
   Op since_ = 0;
   uint64_t first_ = 0;
+  uint64_t input_ = 0;  // of the last epoch that was acknowledged
   std::optional<StreamOffer> offer_;
   RecordRingWriter ring_;
   std::deque<std::shared_ptr<Epoch>> backlog_;  // not acknowledged

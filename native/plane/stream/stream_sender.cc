@@ -134,7 +134,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
     retry_at_ = now + kRetry;
     return 1;
   }
-  requested_at_ = 0;
+  const Nanoseconds requested_at = std::exchange(requested_at_, 0);
   if (!taken_.unflushed) flushed_at_ = now;
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
@@ -148,11 +148,11 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   history.ReportExtents();
   totals_.pages += taken_.pages.size();
   if (!streaming()) return 1;
-  if (const Status status = BeginEpoch(load, now); !status.ok()) DropAll(status);
+  if (const Status status = BeginEpoch(load, requested_at, now); !status.ok()) DropAll(status);
   return 1;
 }
 
-Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
+Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at, Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   GuestPort& port = *parts_.port;
   if (Status s = StatusOf(taken_, zeroed_.size(), history.shape()); !s.ok()) return s;
@@ -175,13 +175,14 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
              .device_bytes = taken_.device_bytes,
              .anchor = anchor ? 1U : 0U,
              .unflushed = unflushed ? 1U : 0U};
-  history.Complete(header_);
+  history.Complete(header_, requested_at);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_ = std::make_shared<Epoch>();
   encoding_->records = std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes,
                                                       bytes, taken_.pages.size());
   encoding_->number = header_.number;
   encoding_->op = op_;
+  encoding_->input = taken_input_ = requested_input_;
   encoding_->load = load;
   // A backup takes the epoch only with the log up to its op.
   parts_.replication->SendDeferred(Fed());
@@ -305,7 +306,7 @@ bool StreamSender::HoldsOutput() const {
 void StreamSender::NoteOutput(Nanoseconds now) {
   const uint64_t last = parts_.port->commit()->last();
   if (std::exchange(seen_, last) != last && HoldsOutput()) wait_.Overlapped();
-  if (output_since_ == 0 && last > covered_) output_since_ = now;
+  if (output_since_ == 0 && (last > covered_ || input_ > taken_input_)) output_since_ = now;
   if (output_since_ != 0) limits_until_ = now + kClientsStay;
 }
 
@@ -324,6 +325,7 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
   const Nanoseconds wait = channel().under_pressure() ? 0 : wait_.next() - waited;
   channel().AllowZeroRanges(AllFeeds(&StreamFeed::takes_ranges));
   if (requested_at_ == 0) requested_at_ = now;
+  requested_input_ = input_;
   channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
 }
 

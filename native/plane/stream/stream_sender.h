@@ -21,6 +21,8 @@ class StreamSender {
   void Continue(Nanoseconds now);
   void Drop(PeerId peer, const Status& why);
   void DropAll(const Status& why);
+  // As Stream::Cover.
+  void Cover(uint64_t input) { input_ = input; }
   // Takes a checkpoint that QEMU has finished, if there is one. Its pages are in no dirty log any
   // more, so this is done even when the stream has ended.
   int TakeAnswer(Nanoseconds now);
@@ -37,7 +39,7 @@ class StreamSender {
  private:
   // Before a backup joins. Unless the stream runs, it begins with the branch `since`.
   void Welcome(Op since, const GuestShape& shape, Nanoseconds now);
-  Status BeginEpoch(const EpochLoad& load, Nanoseconds now);
+  Status BeginEpoch(const EpochLoad& load, Nanoseconds requested_at, Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
   [[nodiscard]] bool AllFeeds(bool (StreamFeed::*has)() const) const;
@@ -74,6 +76,9 @@ class StreamSender {
   Op op_ = 0;
   uint64_t unlogged_frames_ = 0;
   Nanoseconds taken_at_ = 0;
+
+  // Of console input: the last number, and the last before the newest request and epoch.
+  uint64_t input_ = 0, requested_input_ = 0, taken_input_ = 0;
 
   Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none
   uint64_t seen_ = 0;             // the number of the last output

@@ -1,11 +1,9 @@
 #include "plane/transfer/disk_exchange.h"
 
 #include <algorithm>
-#include <cstring>
 #include <utility>
 
 #include "os/check.h"
-#include "pages/packed_pages.h"
 #include "plane/transfer/disk_windows.h"
 #include "plane/transfer/transfer_parts.h"
 
@@ -44,13 +42,15 @@ size_t DiskAnswerBytes(const std::vector<DiskPlace>& places) {
   size_t windows = 0;
   for (const DiskPlace& place : places)
     windows += PageSet::SavedBytes(Windows(place.bytes / kPageBytes));
-  return std::max(windows, kSetBytes + kWindowPages * sizeof(Digest));
+  return std::max(windows,
+                  kBatchWindows * (sizeof(DiskItem) + kSetBytes + kWindowPages * sizeof(Digest)));
 }
 
 std::unique_ptr<DiskSource> DiskSource::Make(const TransferOptions& options, Aside* aside,
                                              InboxWriter* writer) {
   if (options.disks.empty()) return nullptr;
-  const DiskSession session{options.session, aside, &options.parts->inbox, writer, options.key};
+  const DiskSession session{options.session, aside,       &options.parts->inbox,
+                            writer,          options.key, options.batches};
   return std::make_unique<DiskSource>(session, options.disks);
 }
 
@@ -90,7 +90,7 @@ void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first
   }
   still_ = still;
   figures_ = {};
-  disk_ = window_ = 0;
+  passed_ = planned_ = 0;
   windows_ = holes_ = NoWindows(places_);
   // Even if there is nothing to look for: what was written last may not have left yet.
   step_ = Phase::kUsed;
@@ -125,36 +125,43 @@ Status DiskSource::FindUsed() {
   return Ok();
 }
 
-void DiskSource::Ask(InboxKind kind, std::span<const std::byte> content, Phase next,
-                     DiskAdds adds) {
-  const DiskRecord record{disk_, window_, static_cast<uint32_t>(adds), still_ ? 1U : 0U};
-  const auto head = std::as_bytes(std::span(&record, 1));
-  std::vector<std::byte> question = session_.writer->TakeBuffer();
-  question.assign(head.begin(), head.end());
-  question.insert(question.end(), content.begin(), content.end());
-  session_.writer->Start(session_.session, kind, ++question_, std::move(question));
+void DiskSource::AskForWindows(DiskAdds adds, Phase next) {
+  const DiskRecord record{0, kWhichWindows, static_cast<uint32_t>(adds), still_ ? 1U : 0U};
+  const auto bytes = std::as_bytes(std::span(&record, 1));
+  session_.writer->Start(session_.session, InboxKind::kDiskAsk, ++question_,
+                         {bytes.begin(), bytes.end()});
   step_ = next;
 }
 
-void DiskSource::AskForWindows(DiskAdds adds, Phase next) {
-  window_ = kWhichWindows;
-  Ask(InboxKind::kDiskAsk, {}, next, adds);
+Status DiskSource::TakeWindows(std::span<const std::byte> answer) {
+  if (step_ == Phase::kChanges) {
+    if (Status s = LoadWindows(answer, &windows_); !s.ok()) return s;
+    BeginWindows();
+    return Ok();
+  }
+  std::vector<PageSet> used = NoWindows(places_);
+  if (Status s = LoadWindows(answer, &used); !s.ok()) return s;
+  for (size_t disk = 0; disk < holes_.size(); ++disk) {
+    holes_[disk].Subtract(used[disk]);
+    windows_[disk].Subtract(holes_[disk]);
+  }
+  BeginPipeline(0);
+  return Ok();
 }
 
 // Both sides' changes are known. A discard counts as one, however little of its range had data.
 void DiskSource::BeginWindows() {
   for (size_t disk = 0; disk < pages_.size(); ++disk) windows_[disk].Unite(WindowsOf(pages_[disk]));
+  // On ZFS a search for holes waits for the pool. A paused guest waits for that only after a
+  // discard so large that reading it would take longer.
+  const bool may_search = !still_ || sweep_pages() > kCopiedPagesMost;
   // The holes that the disks have now say nothing of a copy.
-  if (!compares_ && copies_.empty() && CountOf(windows_) >= kHolesWorthAsking) {
+  if (may_search && !compares_ && copies_.empty() && CountOf(windows_) >= kHolesWorthAsking) {
     step_ = Phase::kHoles;
     aside_does_ = session_.aside->Do([this] { FindHoles(); });
     return;
   }
-  size_t from = compares_ ? from_ : 0;
-  for (; disk_ < pages_.size() && from >= Windows(pages_[disk_].pages()); ++disk_)
-    from -= Windows(pages_[disk_].pages());
-  window_ = static_cast<uint32_t>(from);
-  NextWindow();
+  BeginPipeline(compares_ ? from_ : 0);
 }
 
 // Aside. What the guest writes into a hole meanwhile is noted for the next sweep.
@@ -175,35 +182,22 @@ void DiskSource::FindHoles() {
 void DiskSource::AfterHoles() {
   if (CountOf(holes_) >= kHolesWorthAsking)
     return AskForWindows(DiskAdds::kUsed, Phase::kTheirUsed);
-  window_ = 0;
-  NextWindow();
+  BeginPipeline(0);
 }
 
-Status DiskSource::SkipHoles(std::span<const std::byte> answer) {
-  std::vector<PageSet> used = NoWindows(places_);
-  if (Status s = LoadWindows(answer, &used); !s.ok()) return s;
-  for (size_t disk = 0; disk < holes_.size(); ++disk) {
-    holes_[disk].Subtract(used[disk]);
-    windows_[disk].Subtract(holes_[disk]);
-  }
-  return Ok();
+// `from`: a window, counted over all disks.
+void DiskSource::BeginPipeline(size_t from) {
+  for (disk_ = 0; disk_ < windows_.size() && from >= windows_[disk_].pages(); ++disk_)
+    from -= windows_[disk_].pages();
+  window_ = from;
+  planned_ = CountOf(windows_);
+  if (compares_) planned_ = std::min<size_t>(planned_, kComparedMost);
+  step_ = Phase::kWindows;
+  TakeTurn();
 }
 
-// Asks for the next window in which either side has changed something.
-void DiskSource::NextWindow() {
-  for (; disk_ < pages_.size(); ++disk_, window_ = 0) {
-    const size_t next = windows_[disk_].Next(window_);
-    if (next >= windows_[disk_].pages()) continue;
-    window_ = static_cast<uint32_t>(next);
-    if (compares_ && compared_++ == kComparedMost) {
-      next_ = next;
-      for (uint32_t disk = 0; disk < disk_; ++disk) next_ += Windows(pages_[disk].pages());
-      break;
-    }
-    std::vector<std::byte> set;
-    InWindow(pages_[disk_], window_).AppendTo(&set, SetFormat::kBitmap);
-    return Ask(InboxKind::kDiskAsk, set, Phase::kDigests, adds_);
-  }
+void DiskSource::EndSweep() {
+  questions_ = {};
   adds_ = DiskAdds::kNothing;
   step_ = Phase::kIdle;
   if (still_) return;
@@ -228,63 +222,31 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
   }
   // The buffer of a question is needed for the next.
   if (!session_.writer->idle()) return Ok();
-  if (step_ == Phase::kUsed || step_ == Phase::kHoles || step_ == Phase::kCompare ||
-      step_ == Phase::kForce) {
+  if (step_ == Phase::kWindows) {
+    if (Status s = StepPipeline(done); !s.ok()) return s;
+  } else if (step_ == Phase::kChanges || step_ == Phase::kTheirUsed) {
+    std::optional<std::span<const std::byte>> answer;
+    const Status taken =
+        session_.inbox->Take(session_.session, InboxKind::kDiskAnswer, question_, &answer);
+    if (!taken.ok() || !answer.has_value()) return taken;
+    ++*done;
+    progress_.Advance(1);
+    if (Status s = TakeWindows(*answer); !s.ok()) return s;
+  } else {
     if (!aside_does_.done()) return Ok();
     ++*done;
     if (!failure_.ok()) return failure_;
     if (step_ == Phase::kForce) {
       step_ = Phase::kIdle;
-      return Ok();
-    }
-    if (step_ == Phase::kUsed && adds_ != DiskAdds::kNothing) {
-      AskForWindows(adds_, Phase::kChanges);
-    } else if (step_ == Phase::kUsed) {
-      BeginWindows();
     } else if (step_ == Phase::kHoles) {
       AfterHoles();
-    } else if (!packed_.empty()) {
-      sent_[disk_].Set(window_);
-      Ask(InboxKind::kDiskPages, packed_, Phase::kWritten, adds_);
+    } else if (adds_ != DiskAdds::kNothing) {
+      AskForWindows(adds_, Phase::kChanges);
     } else {
-      ++window_;
-      NextWindow();
+      BeginWindows();
     }
-    return running() ? session_.writer->Step(max_bytes, done) : Ok();
-  }
-  std::optional<std::span<const std::byte>> answer;
-  const Status taken =
-      session_.inbox->Take(session_.session, InboxKind::kDiskAnswer, question_, &answer);
-  if (!taken.ok() || !answer.has_value()) return taken;
-  ++*done;
-  progress_.Advance();
-  if (step_ == Phase::kDigests) {
-    step_ = Phase::kCompare;
-    aside_does_ = session_.aside->Do([this, bytes = *answer] { failure_ = Compare(bytes); });
-    return Ok();
-  }
-  if (step_ == Phase::kChanges) {
-    if (Status s = LoadWindows(*answer, &windows_); !s.ok()) return s;
-    BeginWindows();
-  } else if (step_ == Phase::kTheirUsed) {
-    if (Status s = SkipHoles(*answer); !s.ok()) return s;
-    window_ = 0;
-    NextWindow();
-  } else {
-    ++window_;
-    NextWindow();
   }
   return running() ? session_.writer->Step(max_bytes, done) : Ok();
-}
-
-std::array<uint64_t, kTransferNumbers> DiskSource::progress() const {
-  uint64_t passed = 0, all = 0;
-  for (uint32_t disk = 0; disk < pages_.size(); ++disk) {
-    all += pages_[disk].pages();
-    if (disk < disk_) passed += pages_[disk].pages();
-  }
-  if (window_ != kWhichWindows) passed += size_t{window_} * kWindowPages;
-  return {std::min(passed, all), all};
 }
 
 void DiskSource::AddFigures(RoundFigures* figures) const {
@@ -292,46 +254,6 @@ void DiskSource::AddFigures(RoundFigures* figures) const {
   figures->equal += figures_.equal;
   figures->sent += figures_.sent;
   figures->bytes += figures_.bytes;
-}
-
-// Aside. The target may have added pages that it has changed itself.
-Status DiskSource::Compare(std::span<const std::byte> answer) {
-  const Status misfit{"SYNC_PEER", "the digests of a disk do not fit what was asked"};
-  PageSet theirs(kWindowPages);
-  const DiskImage& disk = disks_[disk_];
-  if (answer.size() < kSetBytes || !theirs.Load(answer.first(kSetBytes)).ok() ||
-      !Fits(theirs, disk.pages(), window_))
-    return misfit;
-  PageSet missing = InWindow(pages_[disk_], window_);
-  missing.Subtract(theirs);
-  const auto digests = answer.subspan(kSetBytes);
-  if (!missing.Empty() || digests.size() != theirs.Count() * sizeof(Digest)) return misfit;
-  std::vector<Digest> their_digests(theirs.Count());
-  if (!digests.empty()) std::memcpy(their_digests.data(), digests.data(), digests.size());
-  if (!copies_.empty() && theirs.Count() != InWindow(pages_[disk_], window_).Count()) return misfit;
-  Status read = copies_.empty() ? ReadPages(disk, window_, theirs, compares_, &WindowBuffer())
-                                : ReadPages(*copies_[disk_], window_, theirs, &WindowBuffer());
-  if (!read.ok()) return read;
-  PageSet differing(kWindowPages);
-  const std::vector<Digest> own = DigestsOf(hasher_, theirs, WindowBuffer());
-  if (Status s = DifferingPages(theirs, own, theirs, their_digests, &differing); !s.ok()) return s;
-  figures_.pages += theirs.Count();
-  figures_.equal += theirs.Count() - differing.Count();
-  packed_.clear();
-  if (compares_) {
-    figures_.pages -= differing.Count();
-    for (size_t page = differing.Next(0); page < kWindowPages; page = differing.Next(page + 1))
-      differing_[disk_].Set(size_t{window_} * kWindowPages + page);
-    return Ok();
-  }
-  figures_.sent += differing.Count();
-  if (differing.Empty()) return Ok();
-  PagePacker packer(differing);
-  while (!packer.Step(WindowBuffer(), kWindowPages)) {
-  }
-  packed_ = std::move(packer.packed());
-  figures_.bytes += packed_.size();
-  return Ok();
 }
 
 std::array<uint64_t, kTransferNumbers> DiskSource::differing() const {

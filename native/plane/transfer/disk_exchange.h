@@ -1,14 +1,19 @@
-// Makes the disks of two replicas equal, a window of 4 MiB after the other: both digest its pages,
-// and those that differ go over, compressed.
+// Makes the disks of two replicas equal, in windows of 4 MiB: both digest a window's pages, and
+// those that differ go over, compressed.
 //
 // The source asks, the target answers; neither looks at a window in which neither has changed
 // anything, or that is a hole on both sides. What waits for a disk is done aside. One sweep over
 // all disks is a part of each round of a state transfer: sweeps repeat while the source's guest
 // runs, and the last is made with both guests standing still.
+//
+// A sweep is a pipeline (disk_pipeline.cc). While the target digests one batch of windows, the
+// source digests the same batch and packs the differences of the one before.
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <span>
 #include <vector>
@@ -27,6 +32,7 @@
 namespace falcon {
 
 inline constexpr size_t kWindowPages = 1024;
+inline constexpr size_t kBatchWindows = 15;  // their digests fit one step of the target's writer
 
 // What both sides need; everything outlives the exchange.
 struct DiskSession {
@@ -35,6 +41,7 @@ struct DiskSession {
   const Inbox* inbox = nullptr;
   InboxWriter* writer = nullptr;
   DigestKey key{};
+  bool batches = false;  // as in TransferOptions
 };
 
 // At the start of each question. The pages of the window follow: as a set, or packed.
@@ -47,13 +54,19 @@ struct DiskRecord {
 inline constexpr uint32_t kWhichWindows = ~uint32_t{0};
 enum class DiskAdds : uint32_t { kNothing, kChanged, kUsed };
 
+// In a kDiskBatch, before each question; in the answer to it, before the digests of each window.
+struct DiskItem {
+  uint32_t kind;  // an InboxKind
+  uint32_t bytes;
+};
+
 // The longest answer that a source's inbox must hold.
 [[nodiscard]] size_t DiskAnswerBytes(const std::vector<DiskPlace>& places);
 
-// Of a sweep that takes long, so that nobody takes it for dead: true for every 64 MiB.
+// Of a sweep that takes long, so that nobody takes it for dead: true for every 60 MiB.
 class SweepProgress {
  public:
-  void Advance() { ++windows_; }
+  void Advance(size_t windows) { windows_ += windows; }
   void TellNow() { windows_ = kWindowsTold; }
   bool Tells() {
     const bool tells = windows_ >= kWindowsTold;
@@ -62,8 +75,8 @@ class SweepProgress {
   }
 
  private:
-  static constexpr uint32_t kWindowsTold = 16;
-  uint32_t windows_ = 0;
+  static constexpr size_t kWindowsTold = kBatchWindows;
+  size_t windows_ = 0;
 };
 
 class DiskSource {
@@ -96,8 +109,11 @@ class DiskSource {
   Status Step(size_t max_bytes, int* done);
   [[nodiscard]] bool running() const { return step_ != Phase::kIdle; }
   bool TellsProgress() { return progress_.Tells(); }
-  // Pages that the sweep has passed, and all that it looks at.
-  [[nodiscard]] std::array<uint64_t, kTransferNumbers> progress() const;
+  // Pages that the sweep has passed, and all that it looks at, in whole windows.
+  [[nodiscard]] std::array<uint64_t, 2> progress() const {
+    return {passed_ * kWindowPages, planned_ * kWindowPages};
+  }
+  void Hurry(bool hurries) { hurries_.store(hurries, std::memory_order_relaxed); }
   // Of the sweep that ran last.
   void AddFigures(RoundFigures* figures) const;
   // A sweep over all that the disks have was made (RoundPages::kDisks).
@@ -110,28 +126,37 @@ class DiskSource {
   [[nodiscard]] std::array<uint64_t, kTransferNumbers> differing() const;
 
  private:
-  enum class Phase : uint8_t {
-    kIdle,
-    kUsed,
-    kChanges,
-    kHoles,
-    kTheirUsed,
-    kDigests,
-    kCompare,
-    kWritten,
-    kForce
+  enum class Phase : uint8_t { kIdle, kUsed, kChanges, kHoles, kTheirUsed, kWindows, kForce };
+
+  // A window from the question for it to its comparison.
+  struct Window {
+    uint32_t disk = 0;
+    uint32_t index = 0;
+    PageSet pages;  // that were asked for; once it is answered, also those that the target adds
+    std::vector<Digest> own, theirs;  // `own`: empty until all of `pages` are digested
+    Status failure;
   };
 
-  void Ask(InboxKind kind, std::span<const std::byte> content, Phase next, DiskAdds adds);
   void AskForWindows(DiskAdds adds, Phase next);
+  Status TakeWindows(std::span<const std::byte> answer);
   void BeginWindows();
   void FindHoles();
   void AfterHoles();
-  Status SkipHoles(std::span<const std::byte> answer);
-  void NextWindow();
+  void BeginPipeline(size_t from);
+  void EndSweep();
   Status FindUsed();
   Status ForceAll();
-  Status Compare(std::span<const std::byte> answer);
+
+  // disk_pipeline.cc
+  Status StepPipeline(int* done);
+  void TakeTurn();
+  [[nodiscard]] bool FindNextWindow();
+  void AddQuestion(InboxKind kind, const Window& window, std::span<const std::byte> content);
+  Status TakeAnswer(std::span<const std::byte> answer);
+  Status TakeDigests(std::span<const std::byte> answer, Window* window) const;
+  Status Work();
+  void DigestOwn(Window* window) const;
+  Status Compare(const Window& window);
 
   DiskSession session_;
   std::vector<DiskPlace> places_;
@@ -151,12 +176,19 @@ class DiskSource {
   std::vector<PageSet> holes_;      // those of them that are holes here
   std::vector<PageSet> sent_;       // windows that the target may have staged pages of
   uint32_t disk_ = 0;
-  uint32_t window_ = 0;  // that is looked at
+  size_t window_ = 0;  // from where the next question is looked for
   size_t from_ = 0, next_ = 0;
-  uint32_t compared_ = 0;  // windows
-  AsideTicket aside_does_;
+  uint32_t compared_ = 0;            // windows
+  size_t passed_ = 0, planned_ = 0;  // windows
+  std::atomic<bool> hurries_{false};
+  bool awaits_answer_ = false;
+  AsideTicket aside_does_;  // it has what follows until it is done
   Status failure_;
-  std::vector<std::byte> packed_;  // empty: nothing differs
+  std::vector<Window> asked_;
+  std::deque<Window> answered_;
+  std::vector<std::byte> questions_;  // for the next turn
+  size_t packed_windows_ = 0;         // of `questions_`
+  size_t sent_windows_ = 0;           // the same of the turn that runs
   SweepProgress progress_;
   RoundFigures figures_;
 };
@@ -187,6 +219,7 @@ class DiskTarget {
   Status Step(size_t max_bytes, int* done);
   [[nodiscard]] bool busy() const { return works_ || !session_.writer->posted(); }
   [[nodiscard]] bool still() const { return still_; }
+  void Hurry(bool hurries) { hurries_.store(hurries, std::memory_order_relaxed); }
   bool TellsProgress() { return progress_.Tells(); }
   // Once all has arrived: puts it in place and forces it, aside. *done: it is. Errors: DISK_FAILED.
   // An atomic one is retried instead, and is stalled() meanwhile.
@@ -196,16 +229,24 @@ class DiskTarget {
   Status retried_error() const { return retried_error_; }
 
  private:
-  Status Work(InboxKind kind, std::span<const std::byte> question);
+  struct Question {
+    InboxKind kind;
+    DiskRecord record;
+    std::span<const std::byte> content;
+  };
+
+  Status TakeQuestions(InboxKind kind, std::span<const std::byte> bytes);
+  Status TakeQuestion(InboxKind kind, std::span<const std::byte> bytes);
+  Status Work(bool batch);
   [[nodiscard]] size_t StagedPages() const;
   Status PutInPlace();
   Status ReadStaged();
   Status AppendVariables(DiskBatch* batch, size_t first) const;
   bool PutThroughJournal(Nanoseconds now);
   Status ListWindows(DiskAdds adds);
-  void FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
-                      PageSet* unreadable);
-  Status DigestWindow(const DiskRecord& record, std::span<const std::byte> content);
+  Status FindPages(const Question& question, PageSet* pages) const;
+  [[nodiscard]] std::vector<std::byte> DigestWindow(const DiskRecord& record,
+                                                    const PageSet& pages) const;
   Status TakePages(const DiskRecord& record, std::span<const std::byte> content);
 
   DiskSession session_;
@@ -229,6 +270,8 @@ class DiskTarget {
   bool still_ = false;
   bool applies_ = false;
   size_t unforced_ = 0;  // bytes that were written since a disk was forced
+  std::atomic<bool> hurries_{false};
+  std::vector<Question> questions_;
   std::vector<std::byte> answer_;
   AsideTicket aside_does_;
   Status failure_;

@@ -133,6 +133,7 @@ Status DiskTarget::AppendVariables(DiskBatch* batch, size_t first) const {
 bool DiskTarget::PutThroughJournal(Nanoseconds now) {
   if (journal_ == nullptr) {
     journal_ = std::make_unique<JournalWriter>(journal_path_, journaled_, session_.aside);
+    batch_->began = now;
     journal_->Start(std::exchange(batch_, nullptr), JournalWriter::Then::kRemove);
   }
   retried_error_ = journal_->Poll(now);
@@ -160,43 +161,78 @@ Status DiskTarget::Step(size_t max_bytes, int* done) {
                            std::move(answer_));
     return session_.writer->Step(max_bytes, done);
   }
-  for (const InboxKind kind : {InboxKind::kDiskAsk, InboxKind::kDiskPages}) {
-    std::optional<std::span<const std::byte>> question;
-    const Status taken = session_.inbox->Take(session_.session, kind, answered_ + 1, &question);
+  for (const InboxKind kind : {InboxKind::kDiskBatch, InboxKind::kDiskAsk, InboxKind::kDiskPages}) {
+    std::optional<std::span<const std::byte>> bytes;
+    const Status taken = session_.inbox->Take(session_.session, kind, answered_ + 1, &bytes);
     if (!taken.ok()) return taken;
-    if (!question.has_value()) continue;
+    if (!bytes.has_value()) continue;
+    if (Status s = TakeQuestions(kind, *bytes); !s.ok()) return s;
     ++*done;
     works_ = true;
-    DiskRecord record{};
-    if (question->size() >= sizeof record) std::memcpy(&record, question->data(), sizeof record);
+    const bool still = questions_.front().record.still != 0;
     // The source's guest stands still since just before: that moment is told, and none after it.
-    if (record.still == 0) {
-      progress_.Advance();
+    if (!still) {
+      progress_.Advance(questions_.size());
     } else if (!still_) {
       progress_.TellNow();
     }
-    still_ = record.still != 0;
+    still_ = still;
     // The source writes the next only when it has the answer.
     aside_does_ =
-        session_.aside->Do([this, kind, bytes = *question] { failure_ = Work(kind, bytes); });
+        session_.aside->Do([this, kind] { failure_ = Work(kind == InboxKind::kDiskBatch); });
     break;
   }
   return Ok();
 }
 
-// Aside.
-Status DiskTarget::Work(InboxKind kind, std::span<const std::byte> question) {
+Status DiskTarget::TakeQuestions(InboxKind kind, std::span<const std::byte> bytes) {
+  questions_.clear();
+  if (kind != InboxKind::kDiskBatch) return TakeQuestion(kind, bytes);
+  do {
+    std::span<const std::byte> question;
+    if (questions_.size() > 3 * kBatchWindows || !TakeItem(&bytes, &kind, &question))
+      return {"SYNC_PEER", "a batch of questions about disks is malformed"};
+    if (Status s = TakeQuestion(kind, question); !s.ok()) return s;
+  } while (!bytes.empty());
+  return Ok();
+}
+
+Status DiskTarget::TakeQuestion(InboxKind kind, std::span<const std::byte> bytes) {
   DiskRecord record{};
+  if (bytes.size() < sizeof record) return {"SYNC_PEER", "a question about a disk is cut"};
+  std::memcpy(&record, bytes.data(), sizeof record);
+  questions_.push_back({kind, record, bytes.subspan(sizeof record)});
+  return Ok();
+}
+
+// Aside.
+Status DiskTarget::Work(bool batch) {
   answer_.clear();
-  if (question.size() < sizeof record) return {"SYNC_PEER", "a question about a disk is cut"};
-  std::memcpy(&record, question.data(), sizeof record);
-  if (record.window == kWhichWindows && kind == InboxKind::kDiskAsk) {
-    return ListWindows(static_cast<DiskAdds>(record.adds));
+  const Question& first = questions_.front();
+  if (!batch && first.kind == InboxKind::kDiskAsk && first.record.window == kWhichWindows)
+    return ListWindows(static_cast<DiskAdds>(first.record.adds));
+  std::vector<std::pair<DiskRecord, PageSet>> asked;
+  size_t asked_pages = 0;
+  for (const Question& question : questions_) {
+    const DiskRecord& record = question.record;
+    if (record.disk >= disks_.size() || record.window >= Windows(disks_[record.disk].pages()))
+      return {"SYNC_PEER", "a question is about no part of a disk"};
+    if (question.kind == InboxKind::kDiskPages) {
+      if (Status s = TakePages(record, question.content); !s.ok()) return s;
+      continue;
+    }
+    PageSet& pages = asked.emplace_back(record, PageSet(kWindowPages)).second;
+    if (Status s = FindPages(question, &pages); !s.ok()) return s;
+    asked_pages += pages.Count();
   }
-  if (record.disk >= disks_.size() || record.window >= Windows(disks_[record.disk].pages()))
-    return {"SYNC_PEER", "a question is about no part of a disk"};
-  const auto content = question.subspan(sizeof record);
-  return kind == InboxKind::kDiskAsk ? DigestWindow(record, content) : TakePages(record, content);
+  std::vector<std::vector<std::byte>> answers(asked.size());
+  ForEachWindow(asked.size(), asked_pages, hurries_.load(std::memory_order_relaxed),
+                [&](size_t at) { answers[at] = DigestWindow(asked[at].first, asked[at].second); });
+  for (const std::vector<std::byte>& answer : answers) {
+    if (batch) AppendItem(&answer_, InboxKind::kDiskAnswer, answer.size());
+    Append(&answer_, answer);
+  }
+  return Ok();
 }
 
 Status DiskTarget::ListWindows(DiskAdds adds) {
@@ -209,37 +245,39 @@ Status DiskTarget::ListWindows(DiskAdds adds) {
   return Ok();
 }
 
-void DiskTarget::FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
-                                PageSet* unreadable) {
-  for (size_t page = pages.Next(0); page < kWindowPages; page = pages.Next(page + 1)) {
-    const auto into = std::span(WindowBuffer()).subspan(page * kPageBytes, kPageBytes);
-    if (!disk.Read(window * kWindowPages + page, into).ok()) unreadable->Set(page);
-  }
-}
-
-Status DiskTarget::DigestWindow(const DiskRecord& record, std::span<const std::byte> content) {
-  DiskStage& disk = disks_[record.disk];
-  PageSet pages(kWindowPages);
-  if (!pages.Load(content).ok() || !Fits(pages, disk.pages(), record.window))
+// Those that are asked for, and those that this side adds.
+Status DiskTarget::FindPages(const Question& question, PageSet* pages) const {
+  const DiskRecord& record = question.record;
+  if (!pages->Load(question.content).ok() ||
+      !Fits(*pages, disks_[record.disk].pages(), record.window))
     return {"SYNC_PEER", "a question is about pages that a disk does not have"};
   const auto adds = static_cast<DiskAdds>(record.adds);
-  if (adds == DiskAdds::kChanged) pages.Unite(InWindow(changed_[record.disk], record.window));
+  if (adds == DiskAdds::kChanged) pages->Unite(InWindow(changed_[record.disk], record.window));
   if (adds == DiskAdds::kUsed && record.disk < in_use_.size())
-    pages.Unite(InWindow(in_use_[record.disk], record.window));
-  const bool anew = adds == DiskAdds::kUsed;
-  PageSet unreadable(kWindowPages);
-  if (!ReadPages(disk, record.window, pages, anew, &WindowBuffer()).ok())
-    FindUnreadable(disk, record.window, pages, &unreadable);
-  pages.AppendTo(&answer_, SetFormat::kBitmap);
-  std::vector<Digest> digests = DigestsOf(hasher_, pages, WindowBuffer());
-  // They are as good as different, and are written anew: then a disk takes another place for them.
-  for (size_t page = pages.Next(0), at = 0; page < kWindowPages;
-       page = pages.Next(page + 1), ++at) {
-    if (unreadable.Test(page)) std::memset(&digests[at], 0xFF, sizeof(Digest));
-  }
-  const auto bytes = std::as_bytes(std::span(digests));
-  answer_.insert(answer_.end(), bytes.begin(), bytes.end());
+    pages->Unite(InWindow(in_use_[record.disk], record.window));
   return Ok();
+}
+
+std::vector<std::byte> DiskTarget::DigestWindow(const DiskRecord& record,
+                                                const PageSet& pages) const {
+  const DiskStage& disk = disks_[record.disk];
+  if (static_cast<DiskAdds>(record.adds) == DiskAdds::kUsed)
+    disk.Forget(record.window * kWindowPages, kWindowPages);
+  std::vector<Digest> digests;
+  if (!DigestPages(disk, record.window, pages, hasher_, &digests).ok()) {
+    // An unreadable page counts as different. Writing it makes the disk take another sector.
+    digests.clear();
+    for (size_t page = pages.Next(0); page < kWindowPages; page = pages.Next(page + 1)) {
+      PageSet one(kWindowPages);
+      one.Set(page);
+      if (!DigestPages(disk, record.window, one, hasher_, &digests).ok())
+        std::memset(&digests.emplace_back(), 0xFF, sizeof(Digest));
+    }
+  }
+  std::vector<std::byte> answer;
+  pages.AppendTo(&answer, SetFormat::kBitmap);
+  Append(&answer, std::as_bytes(std::span(digests)));
+  return answer;
 }
 
 Status DiskTarget::TakePages(const DiskRecord& record, std::span<const std::byte> content) {

@@ -3,9 +3,12 @@
 
 #include <algorithm>
 #include <cstddef>
+#include <cstring>
 #include <span>
 #include <vector>
 
+#include "os/bytes.h"
+#include "os/worker_pool.h"
 #include "pages/digest.h"
 #include "pages/disk_image.h"
 #include "pages/page_set.h"
@@ -65,21 +68,51 @@ Status ReadPages(const Disk& disk, size_t window, const PageSet& pages,
   return Ok();
 }
 
-// `anew`: as the disk has them, whatever is known of them.
+// Appends the digests of the set's pages. They are read in pieces that stay in the CPU's cache.
 template <typename Disk>
-Status ReadPages(const Disk& disk, size_t window, const PageSet& pages, bool anew,
-                 std::vector<std::byte>* buffer) {
-  if (anew) disk.Forget(window * kWindowPages, kWindowPages);
-  return ReadPages(disk, window, pages, buffer);
+Status DigestPages(const Disk& disk, size_t window, const PageSet& pages, const PageHasher& hasher,
+                   std::vector<Digest>* digests) {
+  constexpr size_t kPiecePages = 64;
+  thread_local std::vector<std::byte> piece(kPiecePages * kPageBytes);
+  for (PageRun run = pages.NextRun(0, kPiecePages); run.count > 0;
+       run = pages.NextRun(run.first + run.count, kPiecePages)) {
+    const auto into = std::span(piece).first(run.count * kPageBytes);
+    if (Status s = disk.Read(window * kWindowPages + run.first, into); !s.ok()) return s;
+    for (size_t at = 0; at < into.size(); at += kPageBytes)
+      digests->push_back(hasher.Page(&into[at]));
+  }
+  return Ok();
 }
 
-inline std::vector<Digest> DigestsOf(const PageHasher& hasher, const PageSet& pages,
-                                     const std::vector<std::byte>& buffer) {
-  std::vector<Digest> digests;
-  digests.reserve(pages.Count());
-  for (size_t page = pages.Next(0); page < kWindowPages; page = pages.Next(page + 1))
-    digests.push_back(hasher.Page(&buffer[page * kPageBytes]));
-  return digests;
+// Aside. Calls work(0) to work(windows - 1). `pages`: of all of them.
+template <typename Work>
+void ForEachWindow(size_t windows, size_t pages, bool in_parallel, const Work& work) {
+  // Less does not repay the start of a thread.
+  if (!in_parallel || pages < 4 * kWindowPages) {
+    for (size_t window = 0; window < windows; ++window) work(window);
+    return;
+  }
+  const WorkerPool pool(WorkerPool::DefaultWorkers(), false);
+  // The pool takes the last piece first, and the disk reads ahead in ascending order.
+  WorkerPool::ParallelFor(windows, [&](size_t piece) { work(windows - 1 - piece); });
+}
+
+inline void AppendItem(std::vector<std::byte>* batch, InboxKind kind, size_t bytes) {
+  const DiskItem item{static_cast<uint32_t>(kind), static_cast<uint32_t>(bytes)};
+  Append(batch, std::as_bytes(std::span(&item, 1)));
+}
+
+// Takes the first item off a batch or its answer. False: it is cut.
+inline bool TakeItem(std::span<const std::byte>* batch, InboxKind* kind,
+                     std::span<const std::byte>* content) {
+  DiskItem item{};
+  if (batch->size() < sizeof item) return false;
+  std::memcpy(&item, batch->data(), sizeof item);
+  if (batch->size() - sizeof item < item.bytes) return false;
+  *kind = static_cast<InboxKind>(item.kind);
+  *content = batch->subspan(sizeof item, item.bytes);
+  *batch = batch->subspan(sizeof item + item.bytes);
+  return true;
 }
 
 // The parts of a guest's set that are its disks.

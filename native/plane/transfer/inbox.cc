@@ -103,7 +103,7 @@ void InboxWriter::Start(uint64_t session, InboxKind kind, uint32_t round,
 
 Status InboxWriter::Step(size_t max_bytes, int* done) {
   // One batch is outstanding at a time, because heartbeats wait behind it.
-  if (at_ < payload_.size() && fabric_->Completed(peer_) < ticket_) {
+  if (paces_ && at_ < payload_.size() && fabric_->Completed(peer_) < ticket_) {
     fabric_->RequestCompletion(peer_);
     return Ok();
   }

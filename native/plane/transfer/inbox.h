@@ -32,6 +32,7 @@ enum class InboxKind : uint32_t {
   kDiskAnswer = 11,  // target: to either
   kPiece = 12,       // target: kDigests begins with these bytes; numbered through the session
   kNextPiece = 13,   // source: that one is taken
+  kDiskBatch = 14,   // source: several of kDiskPages and kDiskAsk, from protocol 13 on
 };
 
 struct InboxHeader {
@@ -88,6 +89,8 @@ class InboxWriter {
   void Start(uint64_t session, InboxKind kind, uint32_t round, std::vector<std::byte> payload);
   // Only when idle(): the buffer of the record before, for the next one.
   [[nodiscard]] std::vector<std::byte> TakeBuffer() { return std::move(payload_); }
+  // From now on the caller bounds what is outstanding, by `max_bytes`.
+  void LeavePacingToCaller() { paces_ = false; }
   // Posts at most about `max_bytes`; adds what it did to *done. Errors: what Write says.
   Status Step(size_t max_bytes, int* done);
   // Everything is posted: what is posted behind it becomes visible behind it.
@@ -105,6 +108,7 @@ class InboxWriter {
   InboxHeader header_{};
   size_t at_ = 0;  // posted, and in the checksum
   bool header_posted_ = true;
+  bool paces_ = true;
   uint64_t ticket_ = 0;
   uint64_t posted_bytes_ = 0;
 };

@@ -58,6 +58,7 @@ struct DiskPlace {
   std::string path;    // a raw image, or a block device
   std::string beside;  // what comes is kept in this file until all of it is there; empty: nowhere
   size_t bytes = 0;
+  IntentFile intents{};  // for what goes through the journal
 };
 
 struct TransferOptions {
@@ -70,6 +71,8 @@ struct TransferOptions {
   SetFormat set_format = SetFormat::kBitmap;  // of sets of memory pages, the same on both sides
   // With kRuns, digests go in pieces, so that the source's inbox does not grow with the memory.
   size_t piece_bytes = 4 << 20;
+  bool batches = false;  // source: the target takes InboxKind::kDiskBatch
+  bool urgent = false;   // source: the VM lacks this backup, so the session uses idle cores
   size_t ram_bytes = 0;
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;
@@ -81,8 +84,9 @@ struct TransferOptions {
   // Target: stage what comes even without room for all of the memory, and fail if that runs out.
   // Source: hold input rather than outrun the target.
   bool must_stage = false;
-  // Target that is not `based`: a bit for each MiB of the disks, in their order, set where they
-  // have changed since a generation that both sides share. None: all that is used may have.
+  // Target that is not `based`: the runs of MiB, counted through all disks, that have changed since
+  // a generation that both sides share. Each is a first and a count, u32. None: all that is used
+  // may have.
   std::optional<std::vector<std::byte>> disk_changes;
   std::string grant;                     // target: of the source's inbox
   std::shared_ptr<StandingParts> parts;  // of sessions before; null: there were none
@@ -94,7 +98,7 @@ struct TransferOptions {
   [[nodiscard]] std::vector<DiskJournal::Disk> JournaledFiles() const;
   // What a dirty log tells of: pages of memory, and those of the disks behind them, in their order.
   [[nodiscard]] size_t pages() const;
-  // The pages of the disks that such a bitmap names. What it does not cover counts as changed.
+  // The pages of the disks that such runs name.
   [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
   // No guest runs on either side, so the session needs no vm-sync entry.
   [[nodiscard]] bool disks_only() const { return ram_bytes == 0 && !disks.empty(); }
@@ -155,8 +159,8 @@ struct TransferNews {
   };
   Kind kind;
   std::array<uint64_t, kTransferNumbers>
-      numbers{};  // kRound: figures; kDiffering: as DiskSource::differing; kSent: bytes; kArrived:
-                  // op, boot op
+      numbers{};    // kProgress: as Source::Progress; kRound: figures; kDiffering: as
+                    // DiskSource::differing; kSent: bytes; kArrived: op, boot op
   std::string why;  // kFailed: "CODE detail"
 };
 
@@ -191,6 +195,8 @@ class TransferSession {
   // A guest that runs here is slowed down by this session's work, and none waits for the end of it:
   // the work may take its time.
   [[nodiscard]] virtual bool patient() const { return false; }
+  // Nobody else needs the cores: even a patient session works without rests, on several threads.
+  virtual void Hurry(bool /*hurries*/) {}
 
  protected:
   explicit TransferSession(TransferOptions options) : options_(std::move(options)) {

@@ -8,7 +8,6 @@
 #include <cstring>
 
 #include "fabric/grant.h"
-#include "os/check.h"
 #include "os/crc32c.h"
 #include "os/memory_file.h"
 #include "os/unique_fd.h"
@@ -43,7 +42,7 @@ size_t TransferOptions::pages() const {
 std::vector<DiskJournal::Disk> TransferOptions::JournaledFiles() const {
   std::vector<DiskJournal::Disk> files;
   files.reserve(disks.size() + 1);
-  for (const DiskPlace& disk : disks) files.push_back({disk.path, disk.bytes});
+  for (const DiskPlace& disk : disks) files.push_back({disk.path, disk.bytes, disk.intents});
   if (variables.bytes > 0) files.push_back(variables);
   return files;
 }
@@ -51,18 +50,12 @@ std::vector<DiskJournal::Disk> TransferOptions::JournaledFiles() const {
 PageSet TransferOptions::DiskPages(std::span<const std::byte> changes) const {
   constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
   PageSet set(pages() - ram_bytes / kPageBytes);
-  const auto add = [&](size_t extent, size_t count) {
-    const size_t first = std::min(extent * kExtentPages, set.pages());
-    set.SetRun({first, std::min(count * kExtentPages, set.pages() - first)});
-  };
-  PageSet extents(changes.size() / sizeof(uint64_t) * 64 + 64);
-  std::vector<std::byte> bitmap(extents.SavedBytes());
-  std::ranges::copy(changes, bitmap.begin());
-  FALCON_CHECK(extents.Load(bitmap).ok());
-  for (PageRun run = extents.NextRun(0, extents.pages()); run.count > 0;
-       run = extents.NextRun(run.first + run.count, extents.pages()))
-    add(run.first, run.count);
-  add(changes.size() * 8, set.pages());
+  std::array<uint32_t, 2> run{};
+  for (; changes.size() >= sizeof run; changes = changes.subspan(sizeof run)) {
+    std::memcpy(run.data(), changes.data(), sizeof run);
+    const size_t first = std::min(run[0] * kExtentPages, set.pages());
+    set.SetRun({first, std::min(run[1] * kExtentPages, set.pages() - first)});
+  }
   return set;
 }
 

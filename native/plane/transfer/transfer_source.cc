@@ -36,10 +36,15 @@ class Source final : public TransferSource {
         written_(pages_),
         hasher_(options_.key),
         writer_(fabric, options_.peer, kInboxRegion),
-        disks_(DiskSource::Make(options_, aside, &writer_)) {}
+        disks_(DiskSource::Make(options_, aside, &writer_)) {
+    writer_.LeavePacingToCaller();
+  }
 
   ~Source() override {
-    if (digester_ != nullptr) digester_->Cancel();
+    if (digester_ != nullptr) {
+      digester_->Cancel();
+      digester_->Hurry(false);
+    }
     // The target has written its last answer when the state is sent.
     if (!answered_) options_.parts->GiveUp();
   }
@@ -150,6 +155,10 @@ class Source final : public TransferSource {
 
   [[nodiscard]] bool busy() const override { return step_ != Step::kIdle; }
   [[nodiscard]] bool patient() const override { return !final_; }
+  void Hurry(bool hurries) override {
+    if (digester_ != nullptr) digester_->Hurry(hurries);
+    if (disks_ != nullptr) disks_->Hurry(hurries);
+  }
 
  private:
   enum class Step : uint8_t {
@@ -267,15 +276,23 @@ class Source final : public TransferSource {
   void ReportProgress(Nanoseconds now, std::vector<TransferNews>* news) {
     if (now - std::max(began_, reported_at_) < kSecond) return;
     reported_at_ = now;
-    news->push_back({TransferNews::Kind::kProgress, {}, {}});
-    if (disks_ != nullptr) news->back().numbers = disks_->progress();
+    news->push_back({TransferNews::Kind::kProgress, Progress(), {}});
   }
 
-  // The writer has one batch outstanding at a time, which the window bounds.
+  // Pages that the round has passed, and all that it has: of the disks, then of the memory.
+  [[nodiscard]] std::array<uint64_t, kTransferNumbers> Progress() const {
+    const auto [passed, all] = disks_ == nullptr ? std::array<uint64_t, 2>{} : disks_->progress();
+    if (step_ == Step::kMove)
+      return {passed, all, mover_->progress().posted, mover_->progress().pages};
+    // The scan, which is aside, may still have the round's set.
+    const bool scans = step_ == Step::kScan && !aside_does_.done();
+    return {passed, all, 0, scans || step_ == Step::kAnswer ? pages_ : looked_at_.Count()};
+  }
+
   template <typename Poster>
   Status PostRecords(Poster& poster, size_t most, Nanoseconds now, int* done) {
     const uint64_t before = writer_.posted_bytes();
-    Status status = poster.Step(std::clamp<size_t>(window_.Room(now), 1, most), done);
+    Status status = poster.Step(std::min(window_.Room(now), most), done);
     window_.Posted(writer_.posted_bytes() - before);
     return status;
   }
@@ -294,8 +311,7 @@ class Source final : public TransferSource {
     TellSent(news, done);
     if (disks_ != nullptr && disks_->running()) {
       if (Status s = PostRecords(*disks_, most, now, done); !s.ok()) return s;
-      if (disks_->TellsProgress())
-        news->push_back({TransferNews::Kind::kProgress, disks_->progress(), {}});
+      if (disks_->TellsProgress()) news->push_back({TransferNews::Kind::kProgress, Progress(), {}});
       if (disks_->running()) return Ok();
     }
     if (began_ == 0) began_ = now;

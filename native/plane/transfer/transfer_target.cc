@@ -39,7 +39,10 @@ class Target final : public TransferTarget {
   }
 
   ~Target() override {
-    if (digester_ != nullptr) digester_->Cancel();
+    if (digester_ != nullptr) {
+      digester_->Cancel();
+      digester_->Hurry(false);
+    }
     // The source has written its last when all is here.
     if (op_ == 0) {
       options_.parts->GiveUp();
@@ -116,6 +119,10 @@ class Target final : public TransferTarget {
   [[nodiscard]] bool busy() const override { return step_ != Step::kDone; }
   [[nodiscard]] bool patient() const override {
     return !still_ && (disks_ == nullptr || !disks_->still());
+  }
+  void Hurry(bool hurries) override {
+    if (digester_ != nullptr) digester_->Hurry(hurries);
+    if (disks_ != nullptr) disks_->Hurry(hurries);
   }
   [[nodiscard]] std::span<const std::byte> plane_state() const override { return plane_state_; }
   [[nodiscard]] Op op() const override { return op_; }

@@ -17,6 +17,7 @@ import type {
 } from '../../ports/data-plane.js';
 import type { NativeCounters, NativeEvent } from './native.js';
 import { progressBuffer, progressMembers, readProgress, timeOf } from './plane-progress.js';
+import type { DiskPlace } from '../../lib/disks.js';
 import type { ExtentRun } from '../../wire/disk-history.js';
 
 const nsPerMs = 1e6;
@@ -49,6 +50,7 @@ export interface PlaneCommands extends OfView, OfSession {
   /** `covered` is -1 for null. */
   releaseOutput: { view: number; rule: number; alone: boolean; relied: Numbers<keyof Relied>[] };
   admitInput: { admit: boolean };
+  allowWideWindows: { allowed: boolean };
   requireLoggedInput: { required: boolean };
   setGuest: Numbers<'mode' | 'bootOp'>;
   adoptGuest: Numbers<'bootOp' | 'op'>;
@@ -57,7 +59,13 @@ export interface PlaneCommands extends OfView, OfSession {
   sendUrgent: { peer: number; message: Uint8Array };
   takeBeat: { peer: number; message: Uint8Array };
   propose: { kind: EntryKind; payload: Uint8Array };
-  transferOpen: Required<Omit<TransferOpen, 'variables'>> & { variablesPath: string; variablesBytes: number };
+  transferOpen: Required<Omit<TransferOpen, 'variables' | 'diskChanges' | 'intents' | 'disks'>> & {
+    variablesPath: string;
+    variablesBytes: number;
+    limitsDisks: boolean;
+    diskChanges: Uint8Array;
+    disks: readonly (DiskPlace & { intents: string; intentTermNs: number })[];
+  };
   transferAttach: Session & { inbox: Uint8Array; ram: Uint8Array };
   transferLimitDisks: Session & { changes: Uint8Array };
   transferCollected: Session & { file: string };
@@ -68,6 +76,7 @@ export interface PlaneCommands extends OfView, OfSession {
   transferForget: Numbers<'peer'>;
   transferRebase: Numbers<'peer' | 'epoch'>;
   streamDrop: Numbers<'peer'>;
+  streamCover: { input: number };
   streamSettle: { withDevices: boolean };
   streamActivate: object;
   streamHold: { patient: boolean };
@@ -163,6 +172,10 @@ export class NativePlane implements DataPlane {
   admitInput(admit: boolean): void {
     this.command('admitInput', { admit });
   }
+  allowWideWindows(allowed: boolean): void {
+    this.command('allowWideWindows', { allowed });
+  }
+
   requireLoggedInput(required: boolean): void {
     this.command('requireLoggedInput', { required });
   }
@@ -189,9 +202,23 @@ export class NativePlane implements DataPlane {
   }
 
   transferOpen(o: TransferOpen): void {
-    const { lane = 0, mustStage = false, pageRuns = false, diskChanges = new Uint8Array(), journal = '' } = o;
+    const {
+      lane = 0,
+      mustStage = false,
+      pageRuns = false,
+      batches = false,
+      urgent = false,
+      journal = '',
+    } = o;
     const variables = { variablesPath: o.variables?.path ?? '', variablesBytes: o.variables?.bytes ?? 0 };
-    this.command('transferOpen', { ...o, ...variables, lane, mustStage, pageRuns, diskChanges, journal });
+    const changes = {
+      limitsDisks: o.diskChanges !== undefined,
+      diskChanges: bytesOfRuns(o.diskChanges ?? []),
+    };
+    const intentTermNs = (o.intents?.termMs ?? 0) * nsPerMs;
+    const disks = o.disks.map((disk, at) => ({ ...disk, intents: o.intents?.paths[at] ?? '', intentTermNs }));
+    const defaults = { lane, mustStage, pageRuns, batches, urgent, journal };
+    this.command('transferOpen', { ...o, ...defaults, ...variables, ...changes, disks });
   }
   releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {
     const relied = members.map((one) => ({ ...one, covered: one.covered ?? -1 }));
@@ -203,8 +230,8 @@ export class NativePlane implements DataPlane {
   transferAttach(session: number, inbox: Uint8Array, ram: Uint8Array): void {
     this.command('transferAttach', { session, inbox, ram });
   }
-  transferLimitDisks(session: number, changes: Uint8Array): void {
-    this.command('transferLimitDisks', { session, changes });
+  transferLimitDisks(session: number, changes: readonly ExtentRun[]): void {
+    this.command('transferLimitDisks', { session, changes: bytesOfRuns(changes) });
   }
   transferCollected(session: number, file: string): void {
     this.command('transferCollected', { session, file });
@@ -251,6 +278,9 @@ export class NativePlane implements DataPlane {
 
   streamDrop(peer: NodeId): void {
     this.command('streamDrop', { peer });
+  }
+  streamCover(input: number): void {
+    this.command('streamCover', { input });
   }
   streamSettle(withDevices: boolean): void {
     this.command('streamSettle', { withDevices });
@@ -344,8 +374,12 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: 'failed', why: text() };
     case 'epoch-wrote':
       return { type: event.type, extents: extentRunsOf(event.bytes ?? new Uint8Array()) };
-    case 'epoch-anchor':
-      return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
+    case 'epoch-anchor': {
+      const [branch = 0, epoch = 0] = event.numbers ?? [];
+      return { type: event.type, branch, epoch, at: event.atNs / nsPerMs };
+    }
+    case 'epoch-covers':
+      return { type: event.type, peer, input: op };
     case 'epoch-feed-ended':
       return { type: event.type, peer, why: text() };
     case 'epoch-continued':
@@ -417,13 +451,10 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
     case 'transfer-installed':
     case 'transfer-taken':
       return { type: event.type, session: op };
-    case 'transfer-progress':
-      return {
-        type: 'transfer-progress',
-        session: op,
-        passed: event.numbers?.[0] ?? 0,
-        all: event.numbers?.[1] ?? 0,
-      };
+    case 'transfer-progress': {
+      const [passed = 0, all = 0, moved = 0, pages = 0] = event.numbers ?? [];
+      return { type: 'transfer-progress', session: op, passed, all, memory: { passed: moved, all: pages } };
+    }
     case 'transfer-arrived':
       return {
         type: 'transfer-arrived',
@@ -448,4 +479,10 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
 function extentRunsOf(bytes: Uint8Array): ExtentRun[] {
   const numbers = new Uint32Array(Uint8Array.from(bytes).buffer);
   return Array.from({ length: numbers.length / 2 }, (_, at) => [numbers[2 * at]!, numbers[2 * at + 1]!]);
+}
+
+function bytesOfRuns(runs: readonly ExtentRun[]): Uint8Array {
+  const numbers = new Uint32Array(2 * runs.length);
+  for (const [at, run] of runs.entries()) numbers.set(run, 2 * at);
+  return new Uint8Array(numbers.buffer);
 }

@@ -45,6 +45,7 @@ export const progressFields = [
   'disksHang',
   'unflushedNs',
   'checkpointRequestedAtNs',
+  'disksWrittenUntilNs',
   'epochs',
   'epochPages',
   'epochBytes',
@@ -148,6 +149,7 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
     disksHang: of(at.disksHang) !== 0,
     unflushedMs: of(at.unflushedNs) / nsPerMs,
     requestedAt: timeOf(of(at.checkpointRequestedAtNs)),
+    writtenUntil: of(at.disksWrittenUntilNs) / nsPerMs,
     lineage: branches.filter((branch) => branch[0] !== 0),
     totals: {
       epochs: of(at.epochs),

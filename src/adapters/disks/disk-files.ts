@@ -24,8 +24,11 @@ import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-
 import type { DiskNote, DiskNotes, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
+import { backgroundRecordWrites, CrashRecordFile } from './crash-record.js';
+import type { RecordWrites } from './crash-record.js';
 import { DiskIdentity } from './disk-identity.js';
 import { readJournal, removeJournal, removeJournalAsync, replayWrites } from './disk-journal.js';
+import type { JournalRecord } from './disk-journal.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 
@@ -75,16 +78,21 @@ export function notedDiskNames(directory: string): readonly string[] {
 }
 
 /** The writes of a running replica. The simulator gives its own, which take simulated time. */
-export interface NoteWrites {
+export interface NoteWrites extends RecordWrites {
   replaceSector(path: string, line: string): Promise<void>;
   removeJournal(disks: readonly DiskPlace[]): Promise<void>;
 }
 
-const backgroundWrites: NoteWrites = { replaceSector: replaceSectorAsync, removeJournal: removeJournalAsync };
+const backgroundWrites: NoteWrites = {
+  ...backgroundRecordWrites,
+  replaceSector: replaceSectorAsync,
+  removeJournal: removeJournalAsync,
+};
 
 export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
   readonly files = checkpointFiles;
+  readonly crashRecord: CrashRecordFile;
   private readonly identity: DiskIdentity;
   private readonly pulse: DiskPulse;
   private readonly path: string;
@@ -140,18 +148,21 @@ export class DiskNoteFile implements DiskNotes {
       .filter(({ path }) => !existsSync(path) || sizeOf(path) === 0)
       .some(({ name }) => names.includes(name));
     this.identity = new DiskIdentity(directory, disks);
-    const { same, history } = this.identity.examine(
-      note,
-      known === null || hasOrphan ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs),
-    );
+    const ranUntilMs = known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs);
+    const { same, history, crashedRun } = this.identity.examine(note, hasOrphan ? Infinity : ranUntilMs);
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
     const found = lost ? 'empty' : swapped ? 'outdated' : note.content;
     this.blank = found === 'outdated' && !isOnlyHost && areBlank(disks);
     this.current = { ...note, content: this.blank ? 'empty' : found };
     const whole = this.current.content === 'whole';
-    const replayed = whole && same && this.replayJournal(names);
+    const firstDisk = disks.find(({ name }) => name === names[0]);
+    const journal = whole && same && firstDisk !== undefined ? readJournal(firstDisk) : null;
+    this.crashRecord = new CrashRecordFile(directory, disks, writes);
+    if (whole && same && crashedRun !== undefined && names.join() === this.names.join())
+      this.crashRecord.recover(crashedRun, ranUntilMs, journal ?? [], hasOrphan);
+    if (journal !== null) this.replayJournal(names, journal);
     removeJournal(disks);
-    this.sealed = whole && !replayed ? history : null;
+    this.sealed = whole && journal === null ? history : null;
     this.store({ ...this.current, names: this.names });
     for (const disk of missing) makeImage(disk);
     for (const disk of disks) {
@@ -159,6 +170,7 @@ export class DiskNoteFile implements DiskNotes {
       growImage(disk);
     }
     this.identity.open();
+    this.crashRecord.begin(this.identity.run, hasOrphan, warn);
   }
 
   seal(history: DiskHistory): Promise<void> {
@@ -171,6 +183,8 @@ export class DiskNoteFile implements DiskNotes {
 
   async write(note: DiskNote): Promise<void> {
     await this.dropStaleJournal();
+    // Such disks are written in place, without intents.
+    if (note.content !== 'whole' || this.current.content !== 'whole') await this.crashRecord.drop();
     await this.writes.replaceSector(this.path, this.lineOf({ ...note, names: this.names }));
     this.journalStale = note.content === 'partial' && this.current.content !== 'partial';
     this.current = note;
@@ -207,11 +221,9 @@ export class DiskNoteFile implements DiskNotes {
     this.journalStale = false;
   }
 
-  /** `names`: the VM's disks when the record was written. False: there is no record. */
-  private replayJournal(names: readonly string[]): boolean {
+  /** `names`: the VM's disks when the record was written. */
+  private replayJournal(names: readonly string[], record: JournalRecord): void {
     const disks = names.map((name) => this.disks.find((disk) => disk.name === name));
-    const record = disks[0] === undefined ? null : readJournal(disks[0]);
-    if (record === null) return false;
     // After a crash in here, the identity check must not take these writes for an operator's: it goes by the seal
     // and by the time of the note.
     this.store({ ...this.current, names });
@@ -222,7 +234,6 @@ export class DiskNoteFile implements DiskNotes {
       if (disk !== undefined) replayWrites(disk, record[index] ?? [], touchNote);
     const variables = { path: join(dirname(this.path), uefiVariablesName) };
     if (existsSync(variables.path)) replayWrites(variables, record[names.length] ?? [], touchNote);
-    return true;
   }
 }
 

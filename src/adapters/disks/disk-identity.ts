@@ -7,7 +7,7 @@
  * and no later than the replica ran. A block device has samples instead of times (device-samples.ts). A directory that was moved or copied as a whole has other identities; the cluster's notes tell
  * whether it is the newest.
  */
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
 import type { BigIntStats } from 'node:fs';
 import { stat } from 'node:fs/promises';
@@ -48,9 +48,20 @@ interface Identity {
   readonly directory: string;
   readonly images: readonly Image[];
   readonly seal: Seal | null;
+  /** New at each start. Releases that keep no write intents drop it, and so void the record of a crash (crash-record.ts). */
+  readonly run?: string;
+}
+
+interface Examined {
+  readonly same: boolean;
+  /** null unless the images are untouched since the seal. */
+  readonly history: DiskHistory | null;
+  /** The run that has left these very images without a seal. */
+  readonly crashedRun?: string;
 }
 
 export class DiskIdentity {
+  readonly run = randomUUID();
   private readonly directory: string;
   private readonly path: string;
   private readonly disks: readonly DiskPlace[];
@@ -68,13 +79,10 @@ export class DiskIdentity {
   }
 
   /**
-   * At a start, before anything touches the images. `history` is null unless they are untouched since the seal.
+   * At a start, before anything touches the images.
    * `ranUntilMs`: the latest time at which the guest can have written to them.
    */
-  examine(
-    note: DiskNote,
-    ranUntilMs: number,
-  ): { readonly same: boolean; readonly history: DiskHistory | null } {
+  examine(note: DiskNote, ranUntilMs: number): Examined {
     const known = readRecord(this.path, isIdentity);
     if (known === null) return { same: true, history: null };
     const pairs = known.images.flatMap((before) => {
@@ -91,7 +99,10 @@ export class DiskIdentity {
           !withImage(disk.path, (file) => lacksNewest(file, before.samples ?? [])),
       );
       const foreign = pairs.some(({ disk }) => changedAfter(disk, ranUntilMs));
-      return { same: (kept && !foreign) || moved, history: null };
+      const { run } = known;
+      const crashed =
+        seal === null && run !== undefined && kept && !moved && pairs.length === known.images.length;
+      return { same: (kept && !foreign) || moved, history: null, ...(crashed && { crashedRun: run }) };
     }
     // A file keeps its time when it is moved. A device has only its id.
     const untouched = pairs.every(
@@ -160,7 +171,7 @@ export class DiskIdentity {
     const directory = fileId(statSync(this.directory, { bigint: true }));
     const known = this.stored ?? readRecord(this.path, isIdentity);
     const images = this.disks.map((disk) => withSamples(disk, known?.images ?? []));
-    const identity = { directory, images, seal };
+    const identity = { directory, images, seal, run: this.run };
     replaceFile(this.path, `${JSON.stringify(identity)}\n`);
     this.stored = identity;
   }

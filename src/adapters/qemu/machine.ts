@@ -12,12 +12,13 @@ import { CoreDump, openCore } from './core-dump.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { keepLog } from './guest-log.js';
+import { recordIntents } from './intent-files.js';
 import { writeNote } from './orphan.js';
 import type { GuestNote, KeptFds, Orphan } from './orphan.js';
 import { QemuConsole } from './qemu-console.js';
 import { isLimited } from './qemu-devices.js';
 import { handledEvents } from './qemu-events.js';
-import { keptDescriptors, keptFd, spawnQemu, watchOrphan } from './qemu-process.js';
+import { firstIntentsFd, keptDescriptors, keptFd, spawnQemu, watchOrphan } from './qemu-process.js';
 import type { QemuOptions, QemuProcess } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import { isUnknownCommand, QmpClient } from './qmp.js';
@@ -44,6 +45,8 @@ export class Machine {
   /** Pages that were written, and the state of the devices. */
   readonly dirty: SharedFile;
   readonly state: SharedFile;
+  /** The guest must not run before, unless its disks have no history. */
+  readonly recordsIntents: Promise<void> = Promise.resolve();
   /** It pauses when this daemon is gone. */
   outlivesDaemon: boolean;
   private readonly fds: KeptFds;
@@ -112,6 +115,12 @@ export class Machine {
       inherited: parts.isAdopted,
       onEvent: (name, data) => to.onEvent(this, name, data),
     });
+    if (parts.hasIntents === true && options.intents !== undefined) {
+      const nodes = options.disks.map(({ name }) => name);
+      this.recordsIntents = recordIntents(this.qmp, nodes, firstIntentsFd(options), options.intents);
+      // A QEMU that fails so early is reported by its end.
+      this.recordsIntents.catch(() => undefined);
+    }
     this.console = new QemuConsole({
       qmp: this.qmp,
       vncSocket: options.hardware?.display === 'vga' ? (options.vncSocket ?? null) : null,
@@ -184,6 +193,8 @@ interface MachineParts {
   readonly ramPath: string;
   readonly logs: { readonly qemu: number; readonly console: number };
   readonly isAdopted: boolean;
+  /** Of a new QEMU. */
+  readonly hasIntents?: boolean;
 }
 
 function openLogs(options: QemuOptions, own: (fd: number) => number): MachineParts['logs'] {

@@ -10,8 +10,10 @@ import { FalconError, messageOf } from '../../lib/errors.js';
 import { findSwtpm, hasEnded, swtpmPrefix } from '../../lib/guest-processes.js';
 import { signal } from '../../lib/processes.js';
 import type { Warn } from '../../lib/side-job.js';
+import type { IntentFiles } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
 import type { Handover } from './incoming.js';
+import { openIntents } from './intent-files.js';
 import { keptNames } from './orphan.js';
 import type { KeptFds, Orphan } from './orphan.js';
 import { qemuArguments } from './qemu-arguments.js';
@@ -51,6 +53,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly tpmUser?: number | null;
   /** As in `nodePaths`. */
   readonly handover?: Handover;
+  /** Absent: QEMU records none. */
+  readonly intents?: IntentFiles | undefined;
   /** Absent: QEMU ends with this process. */
   readonly survival?: SurvivalOptions;
   /** Awaited before each start of QEMU. */
@@ -67,6 +71,11 @@ export function keptFd(name: keyof KeptFds): number {
 }
 
 const firstTapFd = childFd.kept + keptNames.length;
+
+/** Behind the taps and swtpm's channel. */
+export function firstIntentsFd({ tapFds }: Pick<QemuOptions, 'tapFds'>): number {
+  return firstTapFd + tapFds.length + 1;
+}
 
 /** The arguments of `falcon-keep-descriptors`. */
 export function keptDescriptors(cards: number): { listener: number; fds: number[] } {
@@ -92,9 +101,10 @@ export function spawnQemu(
   ramPath: string,
   files: QemuFiles,
   more: readonly string[],
-): { readonly process: QemuProcess; readonly fds: KeptFds } {
+): { readonly process: QemuProcess; readonly fds: KeptFds; readonly hasIntents: boolean } {
   const ours: Partial<Channels> = {};
   const theirs: Partial<Channels & { listener: number }> = {};
+  const intents = openIntents(options.intents);
   try {
     for (const name of channels) [ours[name], theirs[name]] = loadNative().socketPair();
     if (options.survival !== undefined) {
@@ -103,12 +113,16 @@ export function spawnQemu(
     }
     const fds = { ...files, ...(ours as Channels) };
     const command = [...commandOf(options, ramPath), ...more];
-    return { process: spawnWith(options, command, fds, theirs as Channels), fds };
+    return {
+      process: spawnWith(options, command, fds, theirs as Channels, intents),
+      fds,
+      hasIntents: intents.length > 0,
+    };
   } catch (error) {
     for (const fd of Object.values(ours)) closeSync(fd);
     throw error;
   } finally {
-    for (const fd of Object.values(theirs)) closeSync(fd);
+    for (const fd of [...Object.values(theirs), ...intents]) closeSync(fd);
   }
 }
 
@@ -135,6 +149,7 @@ function spawnWith(
   command: readonly string[],
   kept: KeptFds,
   { console, monitor, ready, log, listener }: Channels & { readonly listener?: number },
+  intents: readonly number[],
 ): QemuProcess {
   const swtpm = disks.some(isTpm) ? spawnSwtpm(tpmUser, { fd: log, prefix: swtpmPrefix(vmSocket) }) : null;
   try {
@@ -143,7 +158,8 @@ function spawnWith(
         ...(['ignore', log, log, console, monitor, ready, listener ?? 'ignore'] as const),
         ...keptNames.map((name) => kept[name]),
         ...tapFds,
-        ...(swtpm === null ? [] : [controlOf(swtpm)]),
+        swtpm === null ? 'ignore' : controlOf(swtpm),
+        ...intents,
       ],
       // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
       detached: true,

@@ -484,7 +484,9 @@ export class QemuGuest implements GuestRunner {
   async dirtyStart(): Promise<void> {
     const { run } = this;
     const answer = await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
-    if (run !== null) run.dirtyRuns = (answer as { runs?: unknown }).runs === true;
+    if (run === null) return;
+    run.dirtyRuns = (answer as { runs?: unknown }).runs === true;
+    await run.machine.recordsIntents;
   }
 
   async dirtyStop(): Promise<void> {

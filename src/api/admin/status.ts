@@ -190,6 +190,8 @@ export interface SyncStatus {
     readonly sent: number;
     /** Of the round that runs; null: it is not at the disks. */
     readonly disks: DiskProgressStatus | null;
+    /** The same for its disks and memory together; null or absent: not known yet. */
+    readonly progress?: DiskProgressStatus | null;
   } | null;
   /** Sessions of this replica as the source, newest last. */
   readonly last: readonly SyncRecord[];

@@ -37,7 +37,7 @@ import type { GuestRunner } from '../../ports/guest.js';
 import { formats, spokenFrom, version } from '../../lib/formats.js';
 import { mebibyte } from '../../lib/disks.js';
 import { pageBytes } from '../../transfer/device-state.js';
-import type { SourceStatus } from '../../transfer/resync-source.js';
+import type { RoundProgress } from '../../transfer/types.js';
 import type { TransferRecord, VerifyRecord } from '../../transfer/types.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { resyncRate } from './resync-rate.js';
@@ -259,9 +259,11 @@ function syncStatus(
   const rest = { last, verified, verifying: verifyingNow(transfer, name), ...queued };
   if (sending !== null) {
     const { phase, rounds, pages, sent } = sending;
-    const disks = diskProgress(sending, clockMs());
+    const elapsedMs = clockMs() - sending.roundAt;
+    const disks = progressOf([sending.disks], elapsedMs);
+    const progress = progressOf([sending.disks, sending.memory], elapsedMs);
     return {
-      active: { role: 'source', peer: name(sending.peer), phase, rounds, pages, sent, disks },
+      active: { role: 'source', peer: name(sending.peer), phase, rounds, pages, sent, disks, progress },
       ...rest,
     };
   }
@@ -275,10 +277,11 @@ function syncStatus(
   return { active: null, ...rest };
 }
 
-function diskProgress({ disks, startedAt }: SourceStatus, now: number): DiskProgressStatus | null {
-  const { passed, all } = disks;
+function progressOf(parts: readonly RoundProgress[], elapsedMs: number): DiskProgressStatus | null {
+  const passed = parts.reduce((sum, part) => sum + part.passed, 0);
+  const all = parts.reduce((sum, part) => sum + part.all, 0);
   if (passed === 0 || passed >= all) return null;
-  const leftMs = Math.round(((now - startedAt) * (all - passed)) / passed);
+  const leftMs = Math.round((elapsedMs * (all - passed)) / passed);
   return { bytes: passed * pageBytes, ofBytes: all * pageBytes, leftMs };
 }
 

@@ -25,6 +25,7 @@ import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFileAsync } from '../../lib/forced-file.js';
 import { mediaOf } from '../../lib/hardware.js';
 import type { Warn } from '../../lib/side-job.js';
+import type { IntentFiles } from '../../ports/disk-notes.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { CpuSource } from './member-cpus.js';
 
@@ -61,6 +62,7 @@ export function makeGuest(
   node: NodeConfig,
   replica: NativeReplica,
   inherited: Inherited,
+  intents: IntentFiles | undefined,
   warn: Warn,
 ): NodeGuest {
   const { vm } = cluster.config;
@@ -84,6 +86,7 @@ export function makeGuest(
     ...files,
     ...{ accelerator, cpus, cpuModel, memoryMiB },
     disks,
+    intents,
     append: kernelAppend(files.kernel ?? '', vm.append),
     ready: vm.ready,
     panicDevice: vm.panicDevice,

@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
-import { noGuest, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { noGuest, readinessProtocol, verdictProtocol, wideWindowProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -33,7 +33,10 @@ import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'> {
-  readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'>;
+  readonly plane: Pick<
+    DataPlane,
+    'allowWideWindows' | 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'
+  >;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'lively'>;
   readonly transfer: Pick<
@@ -70,6 +73,7 @@ export class Backups {
   /** As bits: the members that followed this primary at the last tick. */
   private following = 0;
   private logRequired = false;
+  private hasWideWindows = false;
   /** By member, as of its last report. */
   private readonly expectsLog = new Map<NodeId, boolean>();
   /** The in-sync entry that retains the log, and how much of the log had been written when it came. */
@@ -103,6 +107,7 @@ export class Backups {
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     const wanted = backupsWanted(core.members.length);
     this.logInputFor(hosts);
+    this.sizeWindowsFor(hosts);
     if (leads) this.kinds.measure(now, progress, peers, wanted);
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const hasSuccessor = survey.members.some(isInSync);
@@ -180,6 +185,12 @@ export class Backups {
     const required = hosts.some(({ node }) => this.expectsLog.get(node));
     if (required !== this.logRequired) this.ports.plane.requireLoggedInput(required);
     this.logRequired = required;
+  }
+
+  private sizeWindowsFor(hosts: readonly RankedMember[]): void {
+    const wide = hosts.every(({ node }) => this.ports.speaks(node) >= wideWindowProtocol);
+    if (wide !== this.hasWideWindows) this.ports.plane.allowWideWindows(wide);
+    this.hasWideWindows = wide;
   }
 
   private carryOut(effect: BackupsEffect): void {

@@ -1,15 +1,19 @@
 /**
  * Replicates console input, which reaches the primary's guest without passing through the log.
  *
- * After input, each backup is resynced by a session that begins later. The console shows what followed the input only when no backup
- * that is in sync, or could be without another session, still lacks it. This holds for active and passive backups and in every output mode.
+ * After input, a passive backup gets an epoch that begins later, and any other a resync. The console shows what followed the input only
+ * when no backup that is in sync, or could be without another session, still lacks it. This holds in every output mode.
  */
 import type { NodeId } from '../../consensus/types.js';
 import type { Verdict } from '../../guest/verdict.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import type { SessionDriver } from '../sessions/driver.js';
 
 export interface BarrierPorts {
   readonly transfer: Pick<SessionDriver, 'request'>;
+  readonly plane: Pick<DataPlane, 'streamCover'>;
+  /** It gets the checkpoint stream. */
+  isFed(peer: NodeId): boolean;
   /** Targets of sessions that may have captured the guest already. */
   capturedFor(): readonly NodeId[];
   /** It is reserved for a backup, or its resyncs keep failing. Only a later session can bring it in sync. */
@@ -52,7 +56,16 @@ export class InputBarrier {
       if (node === this.self || standing === 'witness' || this.lacking.has(node)) continue;
       this.lacking.set(node, { passed: number - 1, resyncing: false });
     }
+    this.ports.plane.streamCover(number);
     return new Promise((resolve) => this.waiters.push({ number, resolve }));
+  }
+
+  /** The backup holds an epoch with the input up to this number. */
+  covered(peer: NodeId, input: number): void {
+    const lack = this.lacking.get(peer);
+    if (lack === undefined) return;
+    this.pass(peer, lack, input);
+    this.tick();
   }
 
   tick(): void {
@@ -69,7 +82,7 @@ export class InputBarrier {
       if (lack === undefined) continue;
       // A passive backup that is out of sync can return to the in-sync set without a session.
       const awaited = standing === 'in-sync' || (standing === 'out-of-sync' && !this.ports.isSpared(node));
-      if (awaited && !lack.resyncing) this.resync(node, lack);
+      if (awaited && !lack.resyncing && !this.ports.isFed(node)) this.resync(node, lack);
       if (awaited || (standing === 'syncing' && captured.includes(node)))
         passed = Math.min(passed, lack.passed);
     }
@@ -81,9 +94,13 @@ export class InputBarrier {
     lack.resyncing = true;
     void this.ports.transfer.request(peer, 'console').then((record) => {
       lack.resyncing = false;
-      if (record?.ok === true) lack.passed = requested;
-      if (lack.passed === this.requested) this.lacking.delete(peer);
+      if (record?.ok === true) this.pass(peer, lack, requested);
     });
+  }
+
+  private pass(peer: NodeId, lack: Lack, input: number): void {
+    lack.passed = Math.max(lack.passed, input);
+    if (lack.passed === this.requested && this.lacking.get(peer) === lack) this.lacking.delete(peer);
   }
 
   private settle(until: number, mayShow: boolean): void {

@@ -25,7 +25,7 @@ import type {
 import { damageOf } from '../../transfer/types.js';
 import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
-import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { diskBatchProtocol, largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
 import type { SessionKind } from '../../wire/session-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
@@ -261,6 +261,12 @@ export class SessionDriver implements SessionContext {
     return paused || this.receiving !== null || this.verifies;
   }
 
+  /** What has arrived may be being put in place. */
+  get applies(): boolean {
+    const phase = this.receiving?.phase;
+    return phase === 'applying' || phase === 'loading' || this.find('last-sync', 'target') !== null;
+  }
+
   /** A resync or a verification runs. */
   get inSession(): boolean {
     return this.sending !== null || this.receiving !== null || this.verifies;
@@ -293,7 +299,7 @@ export class SessionDriver implements SessionContext {
     { session, peer, role, key, grant = noGrant }: EffectOf<OpenStep>,
     fields: Partial<TransferOpen>,
   ): void {
-    const { plane, guest } = this.ports;
+    const { plane, guest, disks } = this.ports;
     const { inbox, state } = this.options.files;
     guest?.restoreRamPath?.();
     plane.transferOpen({
@@ -311,6 +317,8 @@ export class SessionDriver implements SessionContext {
       based: false,
       verify: false,
       pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
+      batches: this.ports.speaks(peer) >= diskBatchProtocol,
+      intents: disks?.intents,
       ...fields,
     });
   }

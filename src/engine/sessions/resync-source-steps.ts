@@ -1,5 +1,5 @@
 /** Carries out the steps of a resync's source (src/transfer/resync-source.ts). */
-import type { NodeId } from '../../consensus/types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { assert } from '../../lib/assert.js';
 import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import { extentsOfSlice } from '../../transfer/repair-slices.js';
@@ -25,6 +25,8 @@ export class ResyncSourceSteps {
   private readonly ports: SessionPorts;
   /** Of the session that paused the guest last. */
   private freeze: Freeze | null = null;
+  /** When that pause was asked for. */
+  private pausedAt: Milliseconds = 0;
   /** Of the session whose state was sent last, until all of it has left. */
   private leaving: { readonly session: SessionId; readonly peer: NodeId } | null = null;
   private dropped: Promise<void> = Promise.resolve();
@@ -52,7 +54,11 @@ export class ResyncSourceSteps {
     const { session } = effect;
     switch (effect.type) {
       case 'open':
-        return this.driver.open(effect, { lane: effect.lane, mustStage: effect.holdsInput });
+        return this.driver.open(effect, {
+          lane: effect.lane,
+          mustStage: effect.holdsInput,
+          urgent: effect.urgent,
+        });
       case 'rebase':
         return queue.rebase(effect.peer, effect.epoch);
       case 'add-slice':
@@ -70,6 +76,7 @@ export class ResyncSourceSteps {
         });
       case 'pause':
         return this.driver.withGuest(session, async (guest) => {
+          this.pausedAt = this.ports.now();
           this.freeze = queue.freeze(guest, session, this.driver.options.files.state);
           await this.freeze.paused;
           return { type: 'paused' };
@@ -92,6 +99,7 @@ export class ResyncSourceSteps {
     const common = this.driver.sessions.find((one) => one.session === session)?.generation ?? null;
     if (generations !== null && common !== null) {
       generations.advance(branchIdOf(this.driver.options.key()));
+      this.ports.queue.durable?.reportedUntil(this.pausedAt);
       this.ports.disks?.files.attach(this.driver.options.files.state, generations.export(common));
     }
     return { type: 'saved' };

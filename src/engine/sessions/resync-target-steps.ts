@@ -211,6 +211,7 @@ export class ResyncTargetSteps {
     queue.bases.clear();
     if (history === undefined) queue.generations?.forget();
     else queue.generations?.adopt(history);
+    queue.durable?.reportedUntil(this.ports.now());
     // A passive guest has loaded this one state too, so it is known to be able to.
     const passive = stream?.passive ?? false;
     if (passive) queue.stream.begins();

@@ -24,6 +24,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
     GuestQueue,
     | 'bases'
     | 'generations'
+    | 'durable'
     | 'stream'
     | 'busy'
     | 'tracking'
@@ -39,7 +40,16 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
   >;
   readonly disks: Pick<
     DiskRecord,
-    'note' | 'content' | 'files' | 'beginFill' | 'toFill' | 'invalidate' | 'beginApply' | 'endApply' | 'level'
+    | 'note'
+    | 'content'
+    | 'files'
+    | 'intents'
+    | 'beginFill'
+    | 'toFill'
+    | 'invalidate'
+    | 'beginApply'
+    | 'endApply'
+    | 'level'
   > | null;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
   cutOff(peer: NodeId, why: string): void;

@@ -8,7 +8,13 @@ import { majorityOf } from '../../guest/protection.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskContent, DiskPlace } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
-import type { CheckpointFiles, DiskNote, DiskNotes, GuestWrites } from '../../ports/disk-notes.js';
+import type {
+  CheckpointFiles,
+  DiskNote,
+  DiskNotes,
+  GuestWrites,
+  IntentFiles,
+} from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
@@ -66,6 +72,10 @@ export class DiskRecord {
 
   get files(): CheckpointFiles {
     return this.notes.files;
+  }
+
+  get intents(): IntentFiles {
+    return this.notes.crashRecord.intents;
   }
 
   /** A member has said what it has noted. */

@@ -13,6 +13,7 @@ import type { StreamCommands } from '../../ports/stream.js';
 import { lanes } from '../../backups/session-queue.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
+import { DurableGenerations } from './durable-generations.js';
 import { StreamCalls } from './stream-calls.js';
 import type { EnginePorts, TransferFiles } from '../types.js';
 
@@ -27,7 +28,7 @@ export interface Freeze {
 
 export interface QueuePorts extends Pick<EnginePorts, 'guest' | 'disks' | 'log'> {
   readonly plane: Pick<DataPlane, 'progress' | 'transferCollected' | 'transferForget' | 'transferRebase'> &
-    Omit<StreamCommands, 'streamDrop'>;
+    Omit<StreamCommands, 'streamDrop' | 'streamCover'>;
   /** The guest cannot be resumed. */
   stuck(): void;
 }
@@ -40,6 +41,7 @@ export class GuestQueue {
   readonly bases = new Map<NodeId, Op>();
   /** null: there are no disks here. */
   readonly generations: DiskGenerations | null = null;
+  readonly durable: DurableGenerations | null = null;
   readonly stream: StreamCalls;
   private readonly ports: QueuePorts;
   private readonly dirtyPath: TransferFiles['dirty'];
@@ -62,7 +64,9 @@ export class GuestQueue {
     const { disks, guest } = ports;
     if (disks === null || guest === null) return;
     this.generations = new DiskGenerations(guest.disks.map(({ bytes }) => bytes / mebibyte));
-    if (disks.sealed !== null) this.generations.adopt(disks.sealed);
+    const history = disks.sealed ?? disks.crashRecord.recovered;
+    if (history !== null) this.generations.adopt(history);
+    this.durable = new DurableGenerations(this.generations, disks.crashRecord, ports.log);
   }
 
   get busy(): boolean {
@@ -109,12 +113,14 @@ export class GuestQueue {
   // ---- for work that is enqueued
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
-    await this.closeLog(guest);
-    this.logging = this.needsLog;
-    await guest.start(callbacks, this.logging);
+    await this.replace(guest, () => {
+      this.logging = this.needsLog;
+      return guest.start(callbacks, this.logging);
+    });
   }
 
   async resumeAdopted(guest: GuestRunner): Promise<void> {
+    this.durable?.closeGap();
     try {
       if (this.needsLog) await this.collect(guest, 0);
     } finally {
@@ -124,18 +130,17 @@ export class GuestQueue {
 
   /** The guest stays for the next daemon. */
   async leave(guest: GuestRunner): Promise<void> {
-    await this.closeLog(guest);
+    await this.closeLog(guest, () => this.generations?.forget());
+    this.durable?.closeGap();
   }
 
   async prepare(guest: GuestRunner, callbacks: GuestCallbacks, inherits = false): Promise<void> {
     this.forgetBases();
-    await this.closeLog(guest);
-    await guest.prepare(callbacks, inherits);
+    await this.replace(guest, () => guest.prepare(callbacks, inherits));
   }
 
   async stop(guest: GuestRunner): Promise<void> {
-    await this.closeLog(guest);
-    await guest.stop();
+    await this.replace(guest, () => guest.stop());
   }
 
   /** After such a fault the dirty log is not trusted. */
@@ -159,7 +164,7 @@ export class GuestQueue {
   async growDisk(guest: GuestRunner, name: string, bytes: number): Promise<void> {
     const { logging } = this;
     this.forgetBases();
-    await this.closeLog(guest);
+    await this.closeLog(guest, () => this.generations?.forget());
     try {
       if (logging) await guest.dirtyStop();
       const { zeroed } = await guest.growDisk(name, bytes);
@@ -245,8 +250,18 @@ export class GuestQueue {
     return { file, pages };
   }
 
-  /** Stops the guest and notes its last writes. Those of a hypervisor that has crashed are unknown. */
-  private async closeLog(guest: GuestRunner): Promise<void> {
+  /** `end` ends the hypervisor. If that has crashed or hangs, the write intents then bound what it has not reported. */
+  private async replace(guest: GuestRunner, end: () => Promise<void>): Promise<void> {
+    await this.closeLog(guest, () => this.durable?.lostWrites());
+    try {
+      await end();
+    } finally {
+      this.durable?.closeGap();
+    }
+  }
+
+  /** Stops the guest and notes its last writes, or calls `onLost`. */
+  private async closeLog(guest: GuestRunner, onLost: () => void): Promise<void> {
     const { logging, generations } = this;
     this.logging = false;
     if (!logging || generations === null) return this.stream.quiesce();
@@ -254,8 +269,8 @@ export class GuestQueue {
       await guest.quiesce();
       await this.takeLog(guest);
     } catch (error) {
-      generations.forget();
-      this.ports.log('info', `the next resync compares the whole disks: ${messageOf(error)}`);
+      onLost();
+      this.ports.log('info', `the guest's last writes to its disks were not reported: ${messageOf(error)}`);
     }
     await this.stream.quiesce();
   }

@@ -3,7 +3,7 @@ import { assert } from '../../lib/assert.js';
 import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
 export class StreamCalls {
-  private readonly plane: Omit<StreamCommands, 'streamDrop'>;
+  private readonly plane: Omit<StreamCommands, 'streamDrop' | 'streamCover'>;
   private resolve: ((answer: EpochSettled) => void) | null = null;
   private used = false;
 

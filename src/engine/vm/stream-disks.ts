@@ -16,7 +16,7 @@ import type { EnginePorts } from '../types.js';
 export interface StreamDisksPorts extends Pick<EnginePorts, 'log'> {
   readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary' | 'runs' | 'has'>;
-  readonly queue: Pick<GuestQueue, 'generations' | 'stream' | 'collected'>;
+  readonly queue: Pick<GuestQueue, 'generations' | 'durable' | 'stream' | 'collected'>;
   readonly peers: Pick<Peers, 'connected'>;
   /** Random, for a branch of generations. */
   branchId(): number;
@@ -37,7 +37,9 @@ export class StreamDisks {
   }
 
   /** Also while the replica stops: it seals its generations then. */
-  onEvent(event: Exclude<StreamEvent, { type: 'epoch-continued' | 'epoch-devices-changed' }>): void {
+  onEvent(
+    event: Exclude<StreamEvent, { type: 'epoch-continued' | 'epoch-devices-changed' | 'epoch-covers' }>,
+  ): void {
     const { queue, log } = this.ports;
     switch (event.type) {
       case 'epoch-settled':
@@ -61,6 +63,7 @@ export class StreamDisks {
     const { keeper, queue, plane, peers } = this.ports;
     const { generations } = queue;
     if (generations === null || !keeper.runs || this.ports.stopped()) return;
+    queue.durable?.reportedUntil(anchor.at);
     if (keeper.has('passive')) {
       generations.mark();
       this.reached = { ...anchor, syncOp: keeper.summary.syncOp };

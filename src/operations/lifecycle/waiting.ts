@@ -17,7 +17,7 @@ import type { Output } from '../output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, diskProgressText, syncStatus } from '../observe/wait-reasons.js';
+import { bootWaitLines, progressText, syncStatus } from '../observe/wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {
@@ -149,7 +149,7 @@ async function failIfOneEnded(place: OpenCluster, rows: readonly StatusRow[]): P
 /** How far the disks of this member are, while it is made a copy. */
 function fillText(rows: readonly StatusRow[], node: string): string {
   const active = primaryOf(rows)?.sync.active ?? null;
-  return active?.peer === node ? diskProgressText(active.disks) : '';
+  return active?.peer === node ? progressText(active) : '';
 }
 
 function startStatus(primary: ReplicaStatus | null): StepStatus {

@@ -18,7 +18,7 @@ import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
 import { faultsText } from './survival.js';
-import { queuedText } from './wait-reasons.js';
+import { queuedText, resyncText } from './wait-reasons.js';
 
 export interface Health {
   readonly state: HealthState;
@@ -83,6 +83,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     state: healthStateOf(verdict),
     reason: [
       reason,
+      resyncText(primary),
       ...weakSettings,
       ...deadPaths,
       ...slowdownTexts(answered(rows)),

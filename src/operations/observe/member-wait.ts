@@ -7,6 +7,7 @@ import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import type { ProgressOutput, StepStatus } from '../../lib/step-status.js';
 import { faultsText } from './survival.js';
+import { progressOf } from './wait-reasons.js';
 
 export interface MemberWait {
   readonly primary: string;
@@ -22,7 +23,8 @@ export function memberWaitStatus(
 ): StepStatus {
   if (status === null) return `${step}: waiting for ${primary}, which does not answer`;
   const { active } = status.sync;
-  if (active?.peer === node) return active.disks === null ? step : { ...active.disks, step };
+  const progress = active && progressOf(active);
+  if (active?.peer === node) return progress === null ? step : { ...progress, step };
   const verdict = verdictOf(status);
   if (verdict.outage !== null) return `${step}: waiting for the VM to run (${verdict.outage})`;
   const fault = faultsText([memberIn(verdict, node)]);

@@ -77,15 +77,29 @@ export function queuedText(primary: ReplicaStatus | null): string | null {
 export function syncStatus(primary: ReplicaStatus | null, step = 'syncing'): StepStatus | null {
   const active = primary?.sync.active ?? null;
   if (active === null) return queuedText(primary);
-  return active.disks === null
-    ? `${step} ${active.peer}`
-    : { ...active.disks, step: `${step} the disks of ${active.peer}` };
+  const progress = progressOf(active);
+  return progress === null ? `${step} ${active.peer}` : { ...progress, step: `${step} ${active.peer}` };
 }
 
-/** Of a session that is at the disks; empty: it is not. */
-export function diskProgressText(disks: DiskProgressStatus | null): string {
-  if (disks === null) return '';
-  const percent = Math.floor((100 * disks.bytes) / disks.ofBytes);
-  const rate = formatBytes((1000 * (disks.ofBytes - disks.bytes)) / Math.max(disks.leftMs, 1));
-  return `, ${percent} % of ${formatBytes(disks.ofBytes)} of disks, ${rate}/s, ${formatDuration(disks.leftMs)} left`;
+type ActiveSync = NonNullable<ReplicaStatus['sync']['active']>;
+
+/** Of the round that runs. A daemon of an earlier release knows only that of the disks. */
+export function progressOf({ progress, disks }: ActiveSync): DiskProgressStatus | null {
+  return progress ?? disks;
+}
+
+/** Like `, 40 % of 2 GiB, 300 MiB/s, 4 s left`; empty: it is not known. */
+export function progressText(active: ActiveSync): string {
+  const progress = progressOf(active);
+  if (progress === null) return '';
+  const { bytes, ofBytes, leftMs } = progress;
+  const rate = formatBytes((1000 * (ofBytes - bytes)) / Math.max(leftMs, 1));
+  return `, ${Math.floor((100 * bytes) / ofBytes)} % of ${formatBytes(ofBytes)}, ${rate}/s, ${formatDuration(leftMs)} left`;
+}
+
+/** null: the primary runs no resync whose progress is known. */
+export function resyncText({ sync: { active } }: ReplicaStatus): string | null {
+  return active === null || progressOf(active) === null
+    ? null
+    : `resyncing ${active.peer}${progressText(active)}`;
 }

@@ -14,7 +14,9 @@
 
 namespace falcon::addon {
 
-void SimDisk::Open(const std::string& path, size_t bytes) {
+void SimDisk::Open(const std::string& path, size_t bytes, const IntentFile& intents, Clock* clock) {
+  FALCON_CHECK(intents_.Open(intents, bytes).ok());
+  clock_ = clock;
   file_ = UniqueFd(open(path.c_str(), O_RDWR | O_CLOEXEC));
   FALCON_CHECK(file_.get() >= 0);
   path_ = path;
@@ -33,6 +35,8 @@ uint32_t SimDisk::Read(size_t slot) const {
 
 void SimDisk::Write(size_t slot, uint32_t value) {
   if (slot >= slots_) return;
+  intents_.Add({slot * kSlotBytes / kPageBytes, 1}, clock_->Now());
+  FALCON_CHECK(intents_.Store().ok());
   unflushed_.try_emplace(slot, Read(slot));
   Store(slot, value);
   dirty_.insert(slot * kSlotBytes / kPageBytes);

@@ -12,6 +12,8 @@
 
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "pages/write_intents.h"
+#include "plane/plane_types.h"
 
 namespace falcon::addon {
 
@@ -21,7 +23,7 @@ class SimDisk {
   static constexpr size_t kSlotBytes = 16;
 
   // Also tells an open disk its new size.
-  void Open(const std::string& path, size_t bytes);
+  void Open(const std::string& path, size_t bytes, const IntentFile& intents, Clock* clock);
   void Close() { *this = {}; }
   [[nodiscard]] size_t pages() const;
 
@@ -32,6 +34,8 @@ class SimDisk {
     unflushed_.clear();
     flushed_ = true;
   }
+  // The same by another process, of which the guest does not learn.
+  void Sync() { unflushed_.clear(); }
   // Whether there was a flush since the last call.
   bool TakeFlushed() { return std::exchange(flushed_, false); }
   // Undoes a random half of the unflushed writes. Returns how many.
@@ -48,6 +52,8 @@ class SimDisk {
 
   std::string path_;
   UniqueFd file_;
+  WriteIntents intents_;
+  Clock* clock_ = nullptr;
   size_t slots_ = 0;
   std::map<size_t, uint32_t> unflushed_;  // by slot: its value at the last flush
   std::set<size_t> dirty_;

@@ -54,6 +54,7 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("runGuest", &Simulation::RunGuest),
                       InstanceMethod("hangGuest", &Simulation::HangGuest),
                       InstanceMethod("attachDisk", &Simulation::AttachDisk),
+                      InstanceMethod("syncDisk", &Simulation::SyncDisk),
                       InstanceMethod("writeUnflushed", &Simulation::WriteUnflushed),
                       InstanceMethod("loseUnflushed", &Simulation::LoseUnflushed),
                       InstanceMethod("readImage", &Simulation::ReadImage),

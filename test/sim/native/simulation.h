@@ -109,7 +109,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value StopGuest(const Napi::CallbackInfo& info);
   Napi::Value RunGuest(const Napi::CallbackInfo& info);  // (node, run)
   Napi::Value HangGuest(const Napi::CallbackInfo& info);
-  Napi::Value AttachDisk(const Napi::CallbackInfo& info);      // (node, path, bytes)
+  Napi::Value AttachDisk(const Napi::CallbackInfo& info);      // (node, path, bytes, intents, term)
+  Napi::Value SyncDisk(const Napi::CallbackInfo& info);        // (node)
   Napi::Value WriteUnflushed(const Napi::CallbackInfo& info);  // (node, slot, value)
   Napi::Value LoseUnflushed(const Napi::CallbackInfo& info);   // (node) -> writes lost
   Napi::Value ReadImage(const Napi::CallbackInfo& info);       // (path) -> as ReadSparseImage

@@ -6,8 +6,15 @@
 namespace falcon::addon {
 
 Napi::Value Simulation::AttachDisk(const Napi::CallbackInfo& info) {
-  At(info).guest.service().disk().Open(info[1].As<Napi::String>().Utf8Value(),
-                                       info[2].ToNumber().Uint32Value());
+  Node& node = At(info);
+  const IntentFile intents{info[3].As<Napi::String>().Utf8Value(), info[4].ToNumber().Int64Value()};
+  node.guest.service().disk().Open(info[1].As<Napi::String>().Utf8Value(),
+                                   info[2].ToNumber().Uint32Value(), intents, &node.clock);
+  return info.Env().Undefined();
+}
+
+Napi::Value Simulation::SyncDisk(const Napi::CallbackInfo& info) {
+  At(info).guest.service().disk().Sync();
   return info.Env().Undefined();
 }
 

@@ -1,0 +1,266 @@
+/**
+ * `disk-history`: the disks' generations as a running replica stored them last. After a crash the images differ from it only where
+ * the write intents say so (write-intents.ts).
+ *
+ * It is believed only if the images are those that the same run left: no older than at the time of the record, and not changed
+ * after the replica ran. A block device has no times, so it must still hold the extents that had changed last.
+ */
+import { createHash, subtle } from 'node:crypto';
+import { closeSync, openSync, readFileSync, readSync, rmSync, statSync } from 'node:fs';
+import { open, rm, stat } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+
+import { pack, unpack } from 'msgpackr';
+
+import { unnumbered } from '../../guest/generations.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import { forceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
+import type { CrashRecord, IntentFiles } from '../../ports/disk-notes.js';
+import { isDiskHistory } from '../../wire/disk-history.js';
+import type { DiskHistory, ExtentRun, StampRun } from '../../wire/disk-history.js';
+import type { JournalRecord } from './disk-journal.js';
+import { intendedSince, intentsOf, resetIntents } from './write-intents.js';
+
+export const crashRecordName = 'disk-history';
+
+/** The writes of a running replica, and how often they come. The simulator gives its own. */
+export interface RecordWrites {
+  readonly storeEveryMs: number;
+  readonly intentTermMs: number;
+  /** Returns a modification time that survives a power cut. */
+  syncImage(path: string): Promise<number>;
+  replaceFile(path: string, bytes: Uint8Array): Promise<void>;
+  /** Durably. */
+  removeFile(path: string): Promise<void>;
+}
+
+export const backgroundRecordWrites: RecordWrites = {
+  storeEveryMs: bounds.diskHistoryEveryMs,
+  intentTermMs: bounds.diskIntentTermMs,
+  async syncImage(path) {
+    const { mtimeMs } = await stat(path);
+    await forceFile(path);
+    return mtimeMs;
+  },
+  replaceFile: replaceFileAsync,
+  async removeFile(path) {
+    await rm(path, { force: true });
+    await forceFile(dirname(path), 'r');
+  },
+};
+
+/** An extent of 1 MiB, numbered from the start of its disk, and its SHA-256. */
+type Sample = readonly [extent: number, digest: string];
+
+interface StoredImage {
+  readonly name: string;
+  readonly modifiedMs: number;
+  /** Of a block device. */
+  readonly samples: readonly Sample[];
+}
+
+interface Stored {
+  /** As in `disk-identity.json`. */
+  readonly run: string;
+  readonly knownUntil: number;
+  readonly images: readonly StoredImage[];
+  readonly history: DiskHistory;
+}
+
+export class CrashRecordFile implements CrashRecord {
+  readonly storeEveryMs: number;
+  recovered: DiskHistory | null = null;
+  incompleteSince: number | null = null;
+  private readonly path: string;
+  private readonly disks: readonly DiskPlace[];
+  private readonly writes: RecordWrites;
+  private readonly serial = new Serial();
+  /** null: the write intents cannot be relied on. */
+  private run: string | null = null;
+  private isDevice: readonly boolean[] = [];
+  /** Linux reports a failed writeback once. The last record stays true, since its intents cover what was lost. */
+  private hasLostWrites = false;
+  private drops = 0;
+  /** The file may hold a record of this run. */
+  private mayExist = false;
+
+  constructor(directory: string, disks: readonly DiskPlace[], writes: RecordWrites) {
+    this.path = join(directory, crashRecordName);
+    this.disks = disks;
+    this.writes = writes;
+    this.storeEveryMs = writes.storeEveryMs;
+  }
+
+  get intents(): IntentFiles {
+    return { paths: this.run === null ? [] : this.disks.map(intentsOf), termMs: this.writes.intentTermMs };
+  }
+
+  /**
+   * At a start, before anything touches the images. `run`: the one that crashed. `ranUntilMs`: the latest time at which it can have
+   * written to them. `journal`: what is about to be replayed.
+   */
+  recover(run: string, ranUntilMs: number, journal: JournalRecord, hasOrphan: boolean): void {
+    const stored = this.read();
+    const sizes = this.disks.map(({ bytes }) => bytes / mebibyte);
+    if (stored?.run !== run || stored.history.sizes.join() !== sizes.join()) return;
+    const intended = intendedSince(this.disks.map(intentsOf), sizes, stored.knownUntil);
+    if (intended === null) return;
+    const written = [...intended, ...extentsOf(journal, sizes)];
+    const isKept = (disk: DiskPlace, at: number): boolean =>
+      isAsStored(disk, stored.images[at], ranUntilMs, (extent) => has(written, startOf(sizes, at) + extent));
+    if (!this.disks.every(isKept)) return;
+    const runs = written.map(([first, count]): StampRun => [first, count, unnumbered]);
+    this.recovered = { ...stored.history, runs: [...stored.history.runs, ...runs] };
+    if (hasOrphan) this.incompleteSince = stored.knownUntil;
+  }
+
+  /** Once the identity names this run, which makes the last one's record void. An orphan goes on with the intents that it has. */
+  begin(run: string, hasOrphan: boolean, warn: (text: string) => void): void {
+    try {
+      this.isDevice = this.disks.map(({ path }) => !statSync(path).isFile());
+      if (!hasOrphan) for (const disk of this.disks) resetIntents(intentsOf(disk));
+      this.run = run;
+    } catch (error) {
+      // The next daemon would take them for those of the QEMU that it adopts.
+      for (const disk of this.disks) rmSync(intentsOf(disk), { force: true });
+      warn(`DISK_FAILED: after a crash the whole disks will be compared: ${messageOf(error)}`);
+    }
+  }
+
+  intendedSince(at: number, sizes: readonly number[]): ExtentRun[] | null {
+    return this.run === null ? null : intendedSince(this.intents.paths, sizes, at);
+  }
+
+  async store(history: DiskHistory, knownUntil: number): Promise<void> {
+    const { run, drops } = this;
+    if (run === null || this.hasLostWrites) return;
+    const images: StoredImage[] = [];
+    for (const [at, { name, path }] of this.disks.entries()) {
+      const modifiedMs = await this.syncImage(path);
+      const samples = this.isDevice[at] === true ? await samplesOf(path, newestOf(history, at)) : [];
+      images.push({ name, modifiedMs, samples });
+    }
+    const stored: Stored = { run, knownUntil, images, history };
+    await this.serial.run(async () => {
+      if (this.drops !== drops) return;
+      this.mayExist = true;
+      await this.writes.replaceFile(this.path, pack(stored));
+    });
+  }
+
+  drop(): Promise<void> {
+    this.drops++;
+    return this.serial.run(async () => {
+      if (this.mayExist) await this.writes.removeFile(this.path);
+      this.mayExist = false;
+    });
+  }
+
+  private async syncImage(path: string): Promise<number> {
+    try {
+      return await this.writes.syncImage(path);
+    } catch (error) {
+      this.hasLostWrites = true;
+      throw error;
+    }
+  }
+
+  /** null: there is none, or it is damaged. */
+  private read(): Stored | null {
+    try {
+      const value: unknown = unpack(readFileSync(this.path));
+      return isStored(value) ? value : null;
+    } catch {
+      return null;
+    }
+  }
+}
+
+function isAsStored(
+  { name, path }: DiskPlace,
+  image: StoredImage | undefined,
+  ranUntilMs: number,
+  isWritten: (extent: number) => boolean,
+): boolean {
+  if (image?.name !== name) return false;
+  try {
+    const status = statSync(path);
+    if (status.isFile()) return status.mtimeMs >= image.modifiedMs && status.ctimeMs <= ranUntilMs;
+    return image.samples.every(([extent, digest]) => isWritten(extent) || digestAt(path, extent) === digest);
+  } catch {
+    return false;
+  }
+}
+
+/** The disk's first extent, and one of each of its newest generations' runs. Some of those will not be written again for a while. */
+function newestOf({ sizes, runs }: DiskHistory, disk: number): number[] {
+  const [start, end] = [startOf(sizes, disk), startOf(sizes, disk + 1)];
+  const byStamp = new Map<number, number>();
+  for (const [first, count, stamp] of runs)
+    if (first < end && first + count > start) byStamp.set(stamp, Math.max(first, start) - start);
+  const stamps = Float64Array.from(byStamp.keys()).sort().reverse();
+  // The steps grow, so that some samples are older than the write intents, however many generations those span.
+  const ranks = Array.from(
+    { length: bounds.diskSampleExtents },
+    (_unused, at) => Math.floor(1.5 ** at) + at - 1,
+  );
+  return [0, ...ranks.filter((rank) => rank < stamps.length).map((rank) => byStamp.get(stamps[rank]!)!)];
+}
+
+async function samplesOf(path: string, extents: readonly number[]): Promise<Sample[]> {
+  const device = await open(path, 'r');
+  try {
+    const samples: Sample[] = [];
+    const bytes = Buffer.alloc(mebibyte);
+    for (const extent of new Set(extents)) {
+      await device.read(bytes, 0, mebibyte, extent * mebibyte);
+      samples.push([extent, Buffer.from(await subtle.digest('SHA-256', bytes)).toString('hex')]);
+    }
+    return samples;
+  } finally {
+    await device.close();
+  }
+}
+
+function digestAt(path: string, extent: number): string {
+  const device = openSync(path, 'r');
+  try {
+    const bytes = Buffer.alloc(mebibyte);
+    readSync(device, bytes, 0, mebibyte, extent * mebibyte);
+    return createHash('sha256').update(bytes).digest('hex');
+  } finally {
+    closeSync(device);
+  }
+}
+
+function extentsOf(journal: JournalRecord, sizes: readonly number[]): ExtentRun[] {
+  return journal.slice(0, sizes.length).flatMap((writes, disk) =>
+    writes.map((write): ExtentRun => {
+      const first = Math.floor(write.offset / mebibyte);
+      const end = write.offset + ('content' in write ? write.content.length : write.zeros);
+      return [startOf(sizes, disk) + first, Math.ceil(end / mebibyte) - first];
+    }),
+  );
+}
+
+function has(runs: readonly ExtentRun[], extent: number): boolean {
+  return runs.some(([first, count]) => first <= extent && extent < first + count);
+}
+
+function startOf(sizes: readonly number[], disk: number): number {
+  return sizes.slice(0, disk).reduce((sum, size) => sum + size, 0);
+}
+
+function isStored(value: unknown): value is Stored {
+  const { run, knownUntil, images, history } = (value ?? {}) as Partial<Stored>;
+  const isImage = (image: Partial<StoredImage> | null): boolean =>
+    typeof image?.name === 'string' && typeof image.modifiedMs === 'number' && Array.isArray(image.samples);
+  if (typeof run !== 'string' || !Number.isFinite(knownUntil) || !isDiskHistory(history)) return false;
+  const extents = startOf(history.sizes, history.sizes.length);
+  const fits = history.since === 0 && history.runs.every(([first, count]) => first + count <= extents);
+  return fits && Array.isArray(images) && images.every(isImage);
+}

@@ -1,0 +1,41 @@
+/** Gives QEMU the write-intent files of its disks (native/vm/rings/intent_layout.h). */
+import { closeSync, openSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+
+import { errnoOf } from '../../lib/errors.js';
+import type { IntentFiles } from '../../ports/disk-notes.js';
+import { isUnknownCommand } from './qmp.js';
+import type { QmpClient } from './qmp.js';
+
+/** For QEMU to inherit, since its user may open no file. None if one is missing, which makes all void. Errors: those of the file system. */
+export function openIntents(intents: IntentFiles | undefined): number[] {
+  const fds: number[] = [];
+  try {
+    for (const path of intents?.paths ?? []) fds.push(openSync(path, 'r+'));
+    return fds;
+  } catch (error) {
+    for (const fd of fds) closeSync(fd);
+    if (errnoOf(error) === 'ENOENT') return [];
+    throw error;
+  }
+}
+
+/** QEMU has the files of these block nodes from `firstFd` on. Errors: QMP_FAILED, those of the file system. */
+export async function recordIntents(
+  qmp: QmpClient,
+  nodes: readonly string[],
+  firstFd: number,
+  { paths, termMs }: IntentFiles,
+): Promise<void> {
+  try {
+    await Promise.all(
+      nodes.map((node, at) =>
+        qmp.execute('falcon-write-intents', { node, fd: firstFd + at, 'term-ms': termMs }),
+      ),
+    );
+  } catch (error) {
+    if (!isUnknownCommand(error)) throw error;
+    // `vm.qemu` names the build of an earlier release.
+    for (const path of paths) await writeFile(path, '', { flush: true });
+  }
+}

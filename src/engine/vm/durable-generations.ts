@@ -1,0 +1,121 @@
+/**
+ * Lets the disk generations (src/guest/generations.ts) survive a crash of QEMU, the daemon or the host.
+ *
+ * Whoever writes to a disk first records where (native/vm/rings/intent_layout.h). From time to time the generations are stored,
+ * with the time before which they know of every write. What a crash has kept from them is then within the intents since that time.
+ */
+import type { Milliseconds } from '../../consensus/types.js';
+import { commonGeneration } from '../../guest/generations.js';
+import type { DiskGenerations } from '../../guest/generations.js';
+import { messageOf } from '../../lib/errors.js';
+import type { CrashRecord } from '../../ports/disk-notes.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
+import type { EnginePorts } from '../types.js';
+
+interface Snapshot {
+  readonly history: DiskHistory;
+  readonly knownUntil: Milliseconds;
+  readonly takenAt: Milliseconds;
+}
+
+export class DurableGenerations {
+  private readonly generations: DiskGenerations;
+  private readonly record: CrashRecord;
+  private readonly log: EnginePorts['log'];
+  /** Every write that began before has ended, and the generations know of it. */
+  private knownUntil: Milliseconds;
+  /** A QEMU has written what it has not reported. */
+  private hasGap: boolean;
+  /** It waits until the images have all that it names. */
+  private waiting: Snapshot | null = null;
+  /** What the record holds, or may hold after a failure. */
+  private stored: Snapshot | null = null;
+  private isStoring = false;
+  private isDropping = false;
+  private hasFailed = false;
+  private retryAt: Milliseconds = -Infinity;
+
+  constructor(generations: DiskGenerations, record: CrashRecord, log: EnginePorts['log']) {
+    this.generations = generations;
+    this.record = record;
+    this.log = log;
+    this.knownUntil = record.incompleteSince ?? 0;
+    this.hasGap = record.incompleteSince !== null;
+  }
+
+  /** Every write that began before `at` has ended, and has been reported to the generations. */
+  reportedUntil(at: Milliseconds): void {
+    if (!this.hasGap) this.knownUntil = Math.max(this.knownUntil, at);
+  }
+
+  /** QEMU's dirty log is lost. `closeGap` follows before the generations are used. */
+  lostWrites(): void {
+    this.hasGap = true;
+  }
+
+  /** The QEMU whose writes are unknown has ended, or is paused. */
+  closeGap(): void {
+    const { generations } = this;
+    if (!this.hasGap) return;
+    this.hasGap = false;
+    const intended = this.record.intendedSince(this.knownUntil, generations.sizes);
+    if (intended !== null) return generations.written(intended);
+    generations.forget();
+    this.log('info', 'the next resync compares the whole disks: their write intents are void');
+  }
+
+  /** In place of `tick` while a checkpoint is applied. The generations are unknown then, and a snapshot from before lacks it. */
+  applying(): void {
+    this.waiting = null;
+  }
+
+  /** `isWhole`: the disks are consistent. `writtenUntil`: as in `StreamProgress`. */
+  tick(now: Milliseconds, isWhole: boolean, writtenUntil: Milliseconds): void {
+    const { stored, waiting } = this;
+    const isCurrent = ({ history }: Snapshot): boolean =>
+      isWhole && commonGeneration(history.lineage, this.generations.lineage) > 0;
+    if (this.isDropping || now < this.retryAt) return;
+    // Generations are forgotten when the disks are in doubt, and then the record is too.
+    if (stored !== null && !isCurrent(stored)) return void this.drop(now);
+    if (waiting !== null && !isCurrent(waiting)) this.waiting = null;
+    else if (waiting !== null && writtenUntil > waiting.takenAt) void this.store(waiting);
+    else if (waiting === null && isWhole && this.isDue(now))
+      this.waiting = { history: this.generations.export(0), knownUntil: this.knownUntil, takenAt: now };
+  }
+
+  private isDue(now: Milliseconds): boolean {
+    const { stored, generations } = this;
+    if (this.isStoring || generations.lineage.length === 0) return false;
+    if (stored?.history.sizes !== generations.sizes) return true;
+    const isNewer = stored.history.lineage !== generations.lineage || stored.knownUntil !== this.knownUntil;
+    return (isNewer || this.hasFailed) && now >= stored.takenAt + this.record.storeEveryMs;
+  }
+
+  private async store(snapshot: Snapshot): Promise<void> {
+    this.waiting = null;
+    this.stored = snapshot;
+    this.isStoring = true;
+    try {
+      await this.record.store(snapshot.history, snapshot.knownUntil);
+      this.hasFailed = false;
+    } catch (error) {
+      // An older record stays true: a crash only costs a longer comparison.
+      if (!this.hasFailed) this.log('info', `the disks' history cannot be stored: ${messageOf(error)}`);
+      this.hasFailed = true;
+    }
+    this.isStoring = false;
+  }
+
+  private async drop(now: Milliseconds): Promise<void> {
+    this.waiting = null;
+    this.isDropping = true;
+    try {
+      await this.record.drop();
+      this.stored = null;
+    } catch (error) {
+      this.log('warn', `DISK_FAILED: the disks' history cannot be removed: ${messageOf(error)}`);
+      this.retryAt = now + this.record.storeEveryMs;
+    }
+    this.isDropping = false;
+  }
+}
