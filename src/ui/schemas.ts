@@ -26,6 +26,10 @@ const host = z.object({
     .describe(
       'As the primary reports it, such as in-sync, syncing or unreachable. Without a primary it is null, or stopped if the VM was shut down.',
     ),
+  resync: z
+    .object({ bytes: count, ofBytes: count, leftMs: count })
+    .nullable()
+    .describe('The current round of its resync; null if none runs, or its size is not known yet.'),
   replica: z
     .object({
       role: z.string().describe('primary, backup, candidate or witness.'),

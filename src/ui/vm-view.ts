@@ -6,6 +6,7 @@ import type { Verdict } from '../guest/verdict.js';
 import type { Health } from '../operations/observe/health.js';
 import { shownPaths } from '../operations/observe/path-text.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
+import { progressOf } from '../operations/observe/wait-reasons.js';
 import { answered, primaryOf } from '../operations/replicas.js';
 import type { ActionView, HostView, VmView } from './schemas.js';
 
@@ -59,7 +60,8 @@ function hostView(
   verdict: Verdict<string> | null,
   health: Health,
 ): HostView {
-  const host = { name, address, standing: verdict && memberIn(verdict, name).standing };
+  const standing = verdict && memberIn(verdict, name).standing;
+  const host = { name, address, standing, resync: standing === 'syncing' ? resyncOf(name, rows) : null };
   const row = rows.find(({ node }) => node === name);
   if (row === undefined) return { ...host, replica: null, error: null };
   if (verdict === null && health.state === 'STOPPED' && hasStopped(row))
@@ -80,6 +82,14 @@ function hostView(
     replica: { role, passive, guest: guest.state, view, commitOp, lagOps, uptimeMs, version, paths },
     error: null,
   };
+}
+
+function resyncOf(node: string, rows: readonly StatusRow[]): HostView['resync'] {
+  const active = primaryOf(rows)?.sync.active ?? null;
+  const progress = active?.peer === node ? progressOf(active) : null;
+  return (
+    progress && { bytes: progress.bytes, ofBytes: progress.ofBytes, leftMs: Math.round(progress.leftMs) }
+  );
 }
 
 /** Its host responds, and its daemon has left no error. */

@@ -73,7 +73,7 @@ export async function callApi(
 export function healthyHost(name: string, role: string): HostView {
   const replica = { role, passive: false, guest: 'ready', view: 1, commitOp: 9, lagOps: 0 };
   return {
-    ...{ name, address: '127.0.0.1', standing: 'in-sync', error: null },
+    ...{ name, address: '127.0.0.1', standing: 'in-sync', resync: null, error: null },
     replica: { ...replica, uptimeMs: 5000, version: '0.0.0', paths: [] },
   };
 }

@@ -35,6 +35,7 @@ export function hostCard(vm: VmView, host: HostView, locked: string | null): Ele
       html('span', { class: 'end' }, badge(standing, tone)),
     ),
     details(host),
+    resyncProgress(host),
     pathList(host),
     html(
       'footer',
@@ -71,6 +72,17 @@ function details({ standing, replica, error }: HostView): Element {
     html('div', {}, html('dt', {}, term), html('dd', {}, value)),
   );
   return html('dl', {}, ...items);
+}
+
+function resyncProgress({ resync }: HostView): Element | null {
+  if (resync === null) return null;
+  const { bytes, ofBytes, leftMs } = resync;
+  return html(
+    'label',
+    { class: 'resync' },
+    html('progress', { value: String(bytes), max: String(ofBytes) }),
+    html('span', { class: 'muted' }, `${Math.floor((100 * bytes) / ofBytes)} %, ${duration(leftMs)} left`),
+  );
 }
 
 const pathTones: Readonly<Record<string, Tone>> = { active: 'good', down: 'bad' };

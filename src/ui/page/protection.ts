@@ -33,6 +33,7 @@ export function withoutStatus(vm: VmView, reason: string): VmView {
       name,
       address,
       standing: null,
+      resync: null,
       replica: null,
       error: null,
     })),

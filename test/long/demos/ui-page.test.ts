@@ -37,6 +37,7 @@ t.test('names, events and guest output are text', limit, async (t) => {
         name: markup,
         address: markup,
         standing: markup,
+        resync: { bytes: 1, ofBytes: 4, leftMs: 90_000 },
         replica: null,
         error: { code: markup, message: markup },
       },
