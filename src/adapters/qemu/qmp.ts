@@ -94,7 +94,8 @@ export class QmpClient {
   /** The greeting is waited for like the answer to a request that nobody has sent. */
   private async greet(limitMs: number): Promise<unknown> {
     await this.wait(0, greeting, limitMs);
-    return this.request('qmp_capabilities', {}, Math.min(this.requestMs, bounds.qmpRequestMs));
+    const answerMs = Math.max(limitMs, bounds.qmpRequestMs);
+    return this.request('qmp_capabilities', {}, Math.min(this.requestMs, answerMs));
   }
 
   private resync(): Promise<unknown> {
