@@ -180,7 +180,7 @@ t.test('the negotiation has a time limit even if requests have none', async (t) 
   monitor.say({ QMP: { version: {}, capabilities: [] } });
   await monitor.next();
   fireTimers();
-  t.equal(await said, `QMP_TIMEOUT qmp_capabilities: nothing within ${bounds.qmpRequestMs} ms`);
+  t.equal(await said, `QMP_TIMEOUT qmp_capabilities: nothing within ${bounds.qmpGreetingMs} ms`);
   t.equal(monitor.client.isOpen, false);
 });
 
