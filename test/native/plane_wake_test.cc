@@ -100,6 +100,34 @@ TEST(a_backup_acknowledges_before_its_fsync_only_to_free_the_ring) {
   }
 }
 
+TEST(an_active_backup_reports_single_input_with_its_response_or_at_a_deadline) {
+  for (const bool responds : {true, false}) {
+    Cluster cluster;
+    Member& backup = cluster.member[1];
+    cluster.primary.ReleaseOutput(1, {1, false, {{1, 0, 0}}});
+    cluster.clock.now += 20 * kMillisecond;  // the next heartbeat says that the log is deferred
+    cluster.Settle();
+    cluster.Arrive(0);
+    cluster.Poll(0);
+    cluster.network.DeliverEverything();
+    cluster.Poll(1);
+    cluster.Poll(1);
+    REQUIRE(backup.plane->last_op() == cluster.primary.last_op());
+    CHECK(cluster.network.Pending(1, 0) == 0);
+    const Nanoseconds deadline = backup.plane->NextDeadline(cluster.clock.now);
+    CHECK(deadline <= cluster.clock.now + kMillisecond);
+    RingProducer guest;
+    guest.Attach(backup.rings, FALCON_RING_EGRESS, backup.rings.to_falcond_fd());
+    if (responds) {
+      REQUIRE(guest.Push(Bytes(60)));
+    } else {
+      cluster.clock.now += kMillisecond;
+    }
+    cluster.Poll(1);
+    CHECK(cluster.network.Pending(1, 0) == 1);
+  }
+}
+
 TEST(spinning_stops_while_it_finds_nothing_and_resumes_when_it_does) {
   SpinPolicy policy;
   const auto spins_of_1000 = [&](int short_wait_every) {

@@ -328,6 +328,18 @@ void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) 
   parts_.replication->SendMark(since_, mark);
 }
 
+void OutputCommit::TellInput(Op delivered, bool responded, Nanoseconds now) {
+  // Well below the time after which a waiting acknowledgement asks for a commit.
+  constexpr Nanoseconds kResponseWait = kMillisecond;
+  const bool single = told_.since == since_ && told_.input + 1 == delivered;
+  if (single && !responded && parts_.replication->PrimaryAwaits() == Awaits::kBackups) {
+    input_mark_due_ = std::min(input_mark_due_, now + kResponseWait);
+    if (now < input_mark_due_) return;
+  }
+  input_mark_due_ = INT64_MAX;
+  SendInputMark(kInputMark, {since_, delivered});
+}
+
 void OutputCommit::SendInputMark(uint64_t kind, Given given) {
   Replication& replication = *parts_.replication;
   if (replication.PrimaryAwaits() == Awaits::kUnsaid) return;

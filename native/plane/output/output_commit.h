@@ -72,8 +72,11 @@ class OutputCommit {
   // False on a primary whose backups are all passive.
   [[nodiscard]] bool WantsMarks() const;
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
-  // A backup's running guest has been given the log up to here.
-  void TellInput(Op delivered) { SendInputMark(kInputMark, {since_, delivered}); }
+  // A backup's running guest has been given the log up to `delivered`. The mark for a single entry
+  // waits a moment for the guest's response, so that the primary wakes once for both.
+  void TellInput(Op delivered, bool responded, Nanoseconds now);
+  // When a waiting input mark is sent without a response; INT64_MAX: none waits.
+  [[nodiscard]] Nanoseconds input_mark_due() const { return input_mark_due_; }
   // A passive guest that joined the stream at `since` will replay the log up to here.
   void TellKeptInput(Op since, Op kept) { SendInputMark(kKeptInputMark, {since, kept}); }
   // The guest gets input that no log has. What it acknowledges is then safe only in a checkpoint,
@@ -144,6 +147,7 @@ class OutputCommit {
   std::array<Given, kMaxMembers> kept_{};   // by passive ones
   uint32_t executing_ = 0;
   Given told_;  // to `listener_`, of the guest here
+  Nanoseconds input_mark_due_ = INT64_MAX;
   std::array<OutputBacklog, kMaxMembers> backlogs_;
   // Since when each has lacked the oldest held frame although f others cover it; 0: it does not.
   std::array<Nanoseconds, kMaxMembers> behind_since_{};

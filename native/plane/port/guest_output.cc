@@ -27,8 +27,9 @@ int GuestPort::CommitEgress(Nanoseconds now) {
   int done = commit_->PollMarks(running());
   checkpoints_.AllowLargeFrames(wire_->segments() && !commit_->WantsMarks());
   done += commit_->Release(now);
-  if (running()) commit_->TellInput(delivered_op_);
-  if (!egress_waits()) done += TakeEgress(now);
+  const int frames = egress_waits() ? 0 : TakeEgress(now);
+  done += frames;
+  if (running()) commit_->TellInput(delivered_op_, frames > 0, now);
   done += replication_->PostMarks();
   // Others may have said it before.
   return done + commit_->Release(now);

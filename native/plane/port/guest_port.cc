@@ -522,7 +522,8 @@ void GuestPort::DisarmWake() {
 }
 
 Nanoseconds GuestPort::NextDeadline(Nanoseconds now) const {
-  const Nanoseconds input = batch_waited_ || now < NextBatchAt() ? NextBatchAt() : now + kSecond;
+  Nanoseconds input = batch_waited_ || now < NextBatchAt() ? NextBatchAt() : now + kSecond;
+  if (commit_ != nullptr && running()) input = std::min(input, commit_->input_mark_due());
   // Flows rest while delivery does: a tick that is due already must not keep this thread awake.
   if (guest_ != GuestMode::kRunning || held_op_ != 0 || resting_) return input;
   const Nanoseconds next = std::min({input, next_flow_tick_, deliver_.NextLook(now)});
