@@ -5,6 +5,7 @@
 #include <sched.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -418,7 +419,8 @@ void Reactor::Sleep(Nanoseconds until) {
   const Nanoseconds left = std::max<Nanoseconds>(until - MonotonicNow(), 0);
   const timespec bound{left / kSecond, left % kSecond};
   epoll_event events[8];
-  const int ready = epoll_pwait2(epoll_.get(), events, 8, &bound, nullptr);
+  // glibc has a wrapper only since 2.35.
+  const int64_t ready = syscall(SYS_epoll_pwait2, epoll_.get(), events, 8, &bound, nullptr, 0);
   for (int i = 0; i < ready; ++i) {
     const int fd = events[i].data.fd;
     const auto calls = [fd](const VmLink& link) {
