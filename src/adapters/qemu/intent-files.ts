@@ -1,13 +1,18 @@
 /** Gives QEMU the write-intent files of its disks (native/vm/rings/intent_layout.h). */
-import { closeSync, openSync } from 'node:fs';
+import { closeSync, openSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
+import { syncDirectory } from '../../lib/forced-file.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
 import { isUnknownCommand } from './qmp.js';
 import type { QmpClient } from './qmp.js';
 
-/** For QEMU to inherit, since its user may open no file. None if one is missing, which makes all void. Errors: those of the file system. */
+/**
+ * For QEMU to inherit, since its user may open no file. If one cannot be opened, it is removed and QEMU gets
+ * none: the guest still starts, and a crash costs a comparison of whole disks. Errors: those of that removal.
+ */
 export function openIntents(intents: IntentFiles | undefined): number[] {
   const fds: number[] = [];
   try {
@@ -15,8 +20,11 @@ export function openIntents(intents: IntentFiles | undefined): number[] {
     return fds;
   } catch (error) {
     for (const fd of fds) closeSync(fd);
-    if (errnoOf(error) === 'ENOENT') return [];
-    throw error;
+    const failed = intents?.paths[fds.length];
+    if (failed === undefined || errnoOf(error) === 'ENOENT') return [];
+    rmSync(failed, { force: true });
+    syncDirectory(dirname(failed));
+    return [];
   }
 }
 
