@@ -44,6 +44,17 @@ void t.test('4 GiB of data, of which 50 MiB change', options, async (t) => {
     `the overlay has ${statSync(`${next.file}.1`).size} bytes`,
   );
   t.ok(shows(`${next.file}.1`, join(cluster.directory, node, 'disks/disk1.raw')));
+
+  await site.guest('yes crash | head -c 10m | dd of=/dev/vdb bs=1M seek=3333 conv=fsync 2>/dev/null');
+  const replicas = await Promise.all(cluster.place.config.nodes.map(({ name }) => cluster.replica(name)));
+  for (const replica of replicas) cluster.signalHost(replica, 'SIGSTOP');
+  for (const replica of replicas) cluster.signalHost(replica, 'SIGKILL');
+  for (const replica of replicas) await cluster.kill(replica);
+  t.match(await cluster.up(), { status: 0 });
+  const booted = await withProtection(cluster);
+  const after = await makePoint(cluster.directory, '--repository', repository);
+  t.ok(after.kind === 'incremental' && after.readMiB < 400, `after a crash of all hosts: ${after.line}`);
+  t.ok(shows(`${after.file}.1`, join(cluster.directory, booted.node, 'disks/disk1.raw')));
 });
 
 void t.test('from hosts of their own, and restored by time', options, async (t) => {
