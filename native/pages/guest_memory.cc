@@ -133,7 +133,8 @@ Status GuestMemory::Reserve(const PageSet& pages, const std::function<bool()>& w
   return error == 0 ? Ok() : Failed("take room in", path_, error);
 }
 
-void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& wanted) const {
+void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& wanted,
+                            const std::atomic<bool>* hurries) const {
   FALCON_CHECK(ok() && holes.pages() == pages());
   constexpr size_t kPagesAtOnce = 256;
   const PriorityCeiling holds_mmap_lock;
@@ -143,7 +144,10 @@ void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& w
     // Before Linux 5.14 there is no such advice.
     if (madvise(&ram()[run.first * kPageBytes], run.count * kPageBytes, MADV_POPULATE_WRITE) != 0)
       return;
-    if (rests.Did(run.count) && !wanted()) return;
+    const bool hurried = hurries != nullptr && hurries->load(std::memory_order_relaxed);
+    // The next rest is as long as the work from here on.
+    if (hurried) rests = Rests(kPagesAtOnce);
+    if ((hurried || rests.Did(run.count)) && !wanted()) return;
   }
 }
 

@@ -3,6 +3,7 @@
 // for what a peer writes behind the last page of a transfer.
 #pragma once
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -55,9 +56,10 @@ class GuestMemory {
   Status Reserve(const PageSet& pages, const std::function<bool()>& wanted) const;
   // Makes holes pages of zeros, so that whoever writes there need not: to find a page and to clear
   // it takes longer than to write it. Those that cannot be had stay holes. Rests as long as it
-  // works: guests may need the processor.
+  // works, unless `hurries` is set: guests may need the processor.
   // `wanted` is asked now and then.
-  void FillHoles(const PageSet& holes, const std::function<bool()>& wanted) const;
+  void FillHoles(const PageSet& holes, const std::function<bool()>& wanted,
+                 const std::atomic<bool>* hurries = nullptr) const;
 
  private:
   Status Map(UniqueFd fd, const std::string& path, uint64_t ram_bytes);

@@ -308,7 +308,10 @@ int SessionLane::PatientSteps() {
   }
   transfer_rests_ = done > 0 && !hurries;
   const Nanoseconds rest = std::min(kRests * (ended - began), kRestMost);
-  transfer_due_ = ended + (transfer_rests_ ? rest : hurries ? kUrgentLook : kPatientLook);
+  // A long wait, as for the digests of all memory, does not repay frequent looks.
+  if (done > 0) transfer_worked_at_ = ended;
+  const bool soon = hurries && ended - transfer_worked_at_ < kPatientLook;
+  transfer_due_ = ended + (transfer_rests_ ? rest : soon ? kUrgentLook : kPatientLook);
   return done;
 }
 

@@ -148,6 +148,7 @@ class SessionLane {
   std::vector<TransferNews> transfer_news_;
   // A patient session is looked at then; before, when something wakes this thread, unless it rests.
   Nanoseconds transfer_due_ = 0;
+  Nanoseconds transfer_worked_at_ = 0;
   bool transfer_rests_ = false;
   SessionPace pace_;
   bool opening_ = false;  // transfer_: is being prepared

@@ -354,7 +354,8 @@ export class ReplicatedVm {
     this.parts.barrier.tick();
     // A resync may wait for room for hours.
     const resyncs = transfer.inSession && hasImageRoom(readiness.report);
-    if (resyncs || lastSync?.running === true) this.ports.pace.wake(now);
+    if (resyncs) this.ports.pace.loadDetector.reset();
+    if ((resyncs && transfer.needsTicks) || lastSync?.running === true) this.ports.pace.wake(now);
     if (!this.ports.pace.isDue(now, progress, reporter.isDue(now))) return;
     keeper.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
     keeper.set('diverged', outputs.ledger.doubtful);

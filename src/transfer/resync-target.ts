@@ -22,7 +22,7 @@ type Phase = 'preparing' | 'filling' | 'interrupted' | 'applying' | 'loading';
 type Host = SessionHost & { readonly setting: Pick<TargetSetting, 'reserving'> };
 
 export type TargetStatus = Readonly<
-  Pick<ResyncTarget, 'id' | 'peer' | 'phase' | 'offer' | 'based' | 'generation'>
+  Pick<ResyncTarget, 'id' | 'peer' | 'phase' | 'offer' | 'initial' | 'based' | 'generation'>
 >;
 
 export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
@@ -35,7 +35,7 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   /** The guest is what it was before the session. */
   private intact: boolean;
   /** No guest was here. */
-  private readonly initial: boolean;
+  readonly initial: boolean;
   /** When its source was last known to be the primary. */
   private ledAt = this.startedAt;
 

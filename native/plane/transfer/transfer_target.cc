@@ -121,6 +121,7 @@ class Target final : public TransferTarget {
     return !still_ && (disks_ == nullptr || !disks_->still());
   }
   void Hurry(bool hurries) override {
+    hurries_.store(hurries, std::memory_order_relaxed);
     if (digester_ != nullptr) digester_->Hurry(hurries);
     if (disks_ != nullptr) disks_->Hurry(hurries);
   }
@@ -297,7 +298,7 @@ class Target final : public TransferTarget {
     if (count <= kPagesHere) return;
     PageSet holes = looked_at_;
     holes.Subtract(resident_);
-    written().FillHoles(holes, wanted);
+    written().FillHoles(holes, wanted, &hurries_);
   }
 
   // The largest buffer is kept: giving it back takes as long as it is large.
@@ -364,6 +365,7 @@ class Target final : public TransferTarget {
   bool kept_ = false;       // this guest stays what it is until all is there
   ExposedMemory in_place_;  // otherwise; it does not stay open for longer than the session
   PageStage stage_;
+  std::atomic<bool> hurries_{false};  // also read aside
   std::unique_ptr<PageSet> changed_;
   Step step_ = Step::kDone;  // until it is open: there is no inbox to look into
   bool still_ = false;       // the source's guest stands still, and waits

@@ -272,6 +272,18 @@ export class SessionDriver implements SessionContext {
     return this.sending !== null || this.receiving !== null || this.verifies;
   }
 
+  /**
+   * Some session has steps that only a tick starts. The first round of an initial sync has none: it can take
+   * minutes, and frequent ticks would take its CPU.
+   */
+  get needsTicks(): boolean {
+    const { receiving } = this;
+    const copies = ({ reason, phase, rounds }: SourceStatus): boolean =>
+      reason === 'fill' && rounds <= 1 && (phase === 'offering' || phase === 'copying');
+    const receives = receiving?.initial === true && ['preparing', 'filling'].includes(receiving.phase);
+    return this.verifies || !this.sessions.every(copies) || (receiving !== null && !receives);
+  }
+
   get verifies(): boolean {
     return this.find('verify', 'source') !== null || this.find('verify', 'target') !== null;
   }
