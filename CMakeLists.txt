@@ -50,7 +50,7 @@ find_package(PkgConfig REQUIRED)
 # Hashes of output chains and of pages; pages that are sent packed.
 pkg_check_modules(sodium REQUIRED IMPORTED_TARGET libsodium)
 pkg_check_modules(lz4 REQUIRED IMPORTED_TARGET liblz4)
-# AES-GCM for the tcp fabric.
+# AES-GCM for the tcp fabric, and Poly1305 for pages.
 find_library(aes_library IPSec_MB REQUIRED)
 
 file(GLOB_RECURSE core_sources CONFIGURE_DEPENDS native/os/*.cc native/fabric/*.cc native/log/*.cc native/vm/*.cc native/pages/*.cc native/plane/*.cc)

@@ -1,5 +1,6 @@
 #include "pages/digest.h"
 
+#include <intel-ipsec-mb.h>
 #include <sodium/core.h>
 #include <sodium/crypto_onetimeauth_poly1305.h>
 #include <sodium/crypto_shorthash_siphash24.h>
@@ -10,6 +11,7 @@
 #include <algorithm>
 #include <bit>
 #include <cstring>
+#include <memory>
 #include <utility>
 
 #include "pages/guest_memory.h"
@@ -20,6 +22,40 @@ static_assert(std::tuple_size_v<Digest> == crypto_onetimeauth_poly1305_BYTES);
 static_assert(std::tuple_size_v<DigestKey> == crypto_stream_chacha20_KEYBYTES);
 static_assert(kPageBlocks == 8 * sizeof(BlockMask));
 static_assert(sizeof(uint64_t) == crypto_shorthash_siphash24_BYTES);
+
+namespace {
+
+using JobQueue = std::unique_ptr<IMB_MGR, decltype(&free_mb_mgr)>;
+
+// Null: the library does not support this CPU.
+JobQueue MakeJobQueue() {
+  JobQueue queue(alloc_mb_mgr(0), free_mb_mgr);
+  if (queue == nullptr) return queue;
+  init_mb_mgr_auto(queue.get(), nullptr);
+  if (imb_get_errno(queue.get()) != 0) queue.reset();
+  return queue;
+}
+
+// Poly1305 at two to three times libsodium's rate. False: it was not computed.
+bool DigestQuickly(const std::byte* page, const uint8_t* key, Digest* digest) {
+  thread_local const JobQueue kQueue = MakeJobQueue();
+  if (kQueue == nullptr) return false;
+  IMB_JOB* job = IMB_GET_NEXT_JOB(kQueue.get());
+  *job = {};
+  job->cipher_mode = IMB_CIPHER_NULL;
+  job->cipher_direction = IMB_DIR_ENCRYPT;
+  job->chain_order = IMB_ORDER_HASH_CIPHER;
+  job->hash_alg = IMB_AUTH_POLY1305;
+  job->u.POLY1305._key = key;
+  job->src = reinterpret_cast<const uint8_t*>(page);
+  job->msg_len_to_hash_in_bytes = kPageBytes;
+  job->auth_tag_output = reinterpret_cast<uint8_t*>(digest->data());
+  job->auth_tag_output_len_in_bytes = digest->size();
+  if (IMB_SUBMIT_JOB(kQueue.get()) == nullptr) IMB_FLUSH_JOB(kQueue.get());
+  return job->status == IMB_STATUS_COMPLETED;
+}
+
+}  // namespace
 
 Status StartDigests() {
   if (sodium_init() >= 0) return Ok();
@@ -44,7 +80,7 @@ PageHasher::PageHasher(const DigestKey& key) {
 
 Digest PageHasher::Page(const std::byte* page) const {
   Digest digest{};
-  if (IsZeroPage(page)) return digest;
+  if (IsZeroPage(page) || DigestQuickly(page, page_key_.data(), &digest)) return digest;
   crypto_onetimeauth_poly1305(reinterpret_cast<uint8_t*>(digest.data()),
                               reinterpret_cast<const uint8_t*>(page), kPageBytes, page_key_.data());
   return digest;
