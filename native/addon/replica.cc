@@ -29,6 +29,7 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
   o.vm_socket = Text(from, "vmSocket");
   o.tap_gso = from.Has("tapGso") && Flag(from, "tapGso");
   o.mtu = static_cast<int>(Number(from, "mtu"));
+  if (from.Has("videoBytes")) o.plane.video_bytes = static_cast<size_t>(Number(from, "videoBytes"));
   if (from.Has("stagedPages")) o.staging = ReadStagingSize(from);
   const auto taps = from.Get("taps").As<Napi::Array>();
   for (uint32_t i = 0; i < taps.Length(); ++i) o.taps.push_back(taps.Get(i).ToString().Utf8Value());

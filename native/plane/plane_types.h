@@ -71,6 +71,8 @@ struct PlaneOptions {
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.
   bool reserve_inbox = true;
+  // Video memory that the device state may hold beyond what every guest's may.
+  size_t video_bytes = 0;
   Nanoseconds release_interval = kSecond;  // how often the log on disk is looked at
   // IPv4 of the guest on each card, in network order, for announcements; 0: RARP only.
   std::vector<uint32_t> announced = {0};

@@ -53,6 +53,7 @@ void SessionLane::Open(TransferOptions options) {
   if (rested_ == options.session) port_->Rest();
   options.digest_threads = digest_threads_;
   options.reserve_inbox = reserve_inbox_;
+  options.video_bytes = video_bytes_;
   LetLeave();
   if (leaving_ != nullptr) {
     waiting_ = std::move(options);

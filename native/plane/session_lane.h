@@ -33,6 +33,7 @@ class SessionLane {
       : self_(options.self),
         digest_threads_(options.digest_threads),
         reserve_inbox_(options.reserve_inbox),
+        video_bytes_(options.video_bytes),
         clock_(clock),
         fabric_(fabric),
         replication_(replication),
@@ -123,6 +124,7 @@ class SessionLane {
   PeerId self_;
   int digest_threads_;
   bool reserve_inbox_;
+  size_t video_bytes_;
   // What the last session has left for the next, for a while.
   std::shared_ptr<StandingParts> parts_;
   Nanoseconds closed_at_ = 0;

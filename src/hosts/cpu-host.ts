@@ -4,6 +4,7 @@ import { bounds } from '../lib/bounds.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError } from '../lib/errors.js';
+import { needsNewerQemu } from '../lib/machine-types.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import { SshSession } from './ssh.js';
 
@@ -28,12 +29,15 @@ export function cpuHostAt(ssh: string, name: string = ssh): CpuHost {
 
 export async function cpuThere(session: SshSession, spec: CpuSpec): Promise<CpuReport | null> {
   const { accelerator, cpuModel, qemu, domain } = spec;
-  const report = await ask(session, 'cpu', {
-    accelerator,
-    cpuModel,
-    qemu,
-    ...(domain && { domain: { cpu: domain.cpu } }),
-  });
+  const params = { accelerator, cpuModel, qemu, ...(domain && { domain: { cpu: domain.cpu } }) };
+  const machineType = domain?.machineType ?? '';
+  const report = needsNewerQemu(machineType)
+    ? await ask(session, 'cpu', { ...params, machineType }).catch((error: unknown) => {
+        // A release before 0.3.0 has one QEMU, and refuses the field.
+        if (asFalconError(error).code !== 'CONFIG_INVALID') throw error;
+        return ask(session, 'cpu', params);
+      })
+    : await ask(session, 'cpu', params);
   if (report !== null || cpuModel?.includes(',') !== true) return report;
   return { problem: 'has an older Falcon, which accepts no features in vm.cpuModel' };
 }

@@ -8,7 +8,7 @@ export interface CpuSpec {
   /** Path of QEMU; null: the installed one. */
   readonly qemu: string | null;
   /** Of a VM that came from libvirt: its features beside the model. */
-  readonly domain?: { readonly cpu: Settings } | undefined;
+  readonly domain?: { readonly cpu: Settings; readonly machineType?: string } | undefined;
 }
 
 export interface Vcpu {

@@ -3,6 +3,7 @@
  *
  * A domain is untrusted input. Only what the tables here list reaches QEMU, and no back end of the domain does.
  */
+import { mebibyte } from './disks.js';
 
 export type Settings = Readonly<Record<string, string | number | boolean>>;
 
@@ -38,13 +39,6 @@ const word = /^\w[\w.:-]{0,63}$/;
 const label = /^[\x20-\x2b\x2d-\x7e]{0,255}$/;
 const prose = /^\P{Cc}{0,1024}$/u;
 
-export const machineTypePattern = /^pc-(q35|i440fx)-\d{1,2}\.\d{1,2}$/;
-
-/** In place of a vendor's type, or one that not every host's QEMU has. */
-export function ownMachineType(type: string): string {
-  return type.includes('q35') ? 'pc-q35-7.2' : 'pc-i440fx-7.2';
-}
-
 const sections = {
   machine: { usb: /^off$/, smm: flag, acpi: flag, vmport: flag, hpet: flag, graphics: flag },
   topology: { sockets: count, dies: count, cores: count, threads: count },
@@ -54,6 +48,7 @@ const sections = {
     'ICH9-LPC.disable_s3': count,
     'ICH9-LPC.disable_s4': count,
     'ICH9-LPC.noreboot': flag,
+    'ICH9-LPC.acpi-pci-hotplug-with-bridge-support': flag,
     'PIIX4_PM.disable_s3': count,
     'PIIX4_PM.disable_s4': count,
   },
@@ -71,6 +66,10 @@ function each<T>(names: string, value: T): Record<string, T> {
   return Object.fromEntries(names.split(' ').map((name) => [name, value]));
 }
 
+function powerOfTwo(least: number, most: number): RegExp {
+  return new RegExp(`^(${Array.from({ length: most - least + 1 }, (_, i) => 2 ** (least + i)).join('|')})$`);
+}
+
 const smbios = {
   type: /^([0-3]|11)$/,
   ...each(
@@ -85,7 +84,7 @@ const blocks = each('logical_block_size physical_block_size cyls heads secs', co
 const named = { wwn: /^(0x[\da-f]{1,16}|\d{1,20})$/i, ...each('vendor product model', label) };
 const scsi = { ...drive, ...named, channel: count, 'scsi-id': count, lun: count, device_id: label };
 const ide = { ...drive, ...named, unit: count };
-const nic = { ...placed, mac: word, ...each('bootindex rombar acpi-index', count), romfile: /^$/ };
+const nic = { ...placed, mac: word, ...each('bootindex rombar romsize acpi-index', count), romfile: /^$/ };
 const port = { ...placed, nr: count, name: word };
 const nicDrivers = ['virtio-net-pci', 'e1000e', 'e1000', 'rtl8139'];
 
@@ -123,6 +122,17 @@ const drivers: Readonly<Record<string, Allowed>> = {
   'virtio-rng-pci': { ...placed, 'max-bytes': count, period: count },
   'virtio-vga': { ...placed, max_outputs: count },
   VGA: { ...placed, vgamem_mb: /^(1|2|4|8|16)$/ },
+  'qxl-vga': {
+    ...{
+      ...placed,
+      ...each('max_outputs xres yres', count),
+      vgamem_mb: powerOfTwo(0, 6),
+      vram64_size_mb: /^0$/,
+    },
+    // Together they must fit into the 256 MiB of a device state.
+    ...{ ram_size: powerOfTwo(20, 27), vram_size: powerOfTwo(20, 26) },
+    ...{ ram_size_mb: powerOfTwo(0, 7), vram_size_mb: powerOfTwo(0, 6) },
+  },
   ...each('cirrus-vga intel-hda ich9-intel-hda i6300esb vmcoreinfo', placed),
   ...each('hda-duplex hda-micro hda-output', { ...placed, cad: count }),
   pvpanic: { ...placed, ioport: count },
@@ -182,7 +192,29 @@ export function isAudioCodec({ driver }: Settings): boolean {
 }
 
 export function isDisplay({ driver }: Settings): boolean {
-  return driver === 'virtio-vga' || driver === 'VGA' || driver === 'cirrus-vga';
+  return ['virtio-vga', 'VGA', 'cirrus-vga', 'qxl-vga'].includes(String(driver));
+}
+
+/** The most memory that a QXL display of the machine can have; 0: it has no such display. */
+export function qxlBytesOf({ devices }: Pick<DomainMachine, 'devices'>): number {
+  const qxl = devices.find(({ driver }) => driver === 'qxl-vga');
+  if (qxl === undefined) return 0;
+  const bytesOf = (name: string): number =>
+    qxl[`${name}_mb`] === undefined
+      ? Number(qxl[name] ?? 64 * mebibyte)
+      : Number(qxl[`${name}_mb`]) * mebibyte;
+  // QEMU makes the first region at least twice as large as the frame buffer.
+  return Math.max(bytesOf('ram_size'), 2 * Number(qxl['vgamem_mb'] ?? 16) * mebibyte) + bytesOf('vram_size');
+}
+
+/** A setting of `-device DRIVER,NAME=TEXT`, with the type that QEMU expects in JSON. */
+export function typedSetting(driver: string, name: string, text: string): Settings[string] {
+  const allowed = Object.hasOwn(drivers, driver) ? drivers[driver]![name] : undefined;
+  // `write-cache` also has the value `auto`, and so is no boolean.
+  if (allowed === flag && name !== 'write-cache') return text === 'on' || text === 'true';
+  return (allowed === count || /(_mb|_size)$/.test(name)) && /^(\d+|0x[\da-f]+)$/.test(text)
+    ? Number(text)
+    : text;
 }
 
 /** Those of the VM as it is now. `macs`: of the NICs that it still has. */

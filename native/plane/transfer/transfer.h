@@ -77,6 +77,7 @@ struct TransferOptions {
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;
   bool reserve_inbox = true;
+  size_t video_bytes = 0;  // as PlaneOptions has it
   std::string ram_path, inbox_path, state_path;
   std::string journal_path;  // target: of its disks (pages/disk_journal.h)
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
@@ -98,6 +99,8 @@ struct TransferOptions {
   [[nodiscard]] std::vector<DiskJournal::Disk> JournaledFiles() const;
   // What a dirty log tells of: pages of memory, and those of the disks behind them, in their order.
   [[nodiscard]] size_t pages() const;
+  // The most that the state of the devices and of the data plane may take together.
+  [[nodiscard]] size_t state_bytes() const;
   // The pages of the disks that such runs name.
   [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
   // No guest runs on either side, so the session needs no vm-sync entry.

@@ -33,6 +33,8 @@ size_t TargetInboxBytes(size_t pages) {
   return 2 * PageSet::MostBytes(pages) + sizeof(StateRecord) + kStateBytesMax;
 }
 
+size_t TransferOptions::state_bytes() const { return kStateBytesMax + video_bytes; }
+
 size_t TransferOptions::pages() const {
   size_t pages = ram_bytes / kPageBytes;
   for (const DiskPlace& disk : disks) pages += disk.bytes / kPageBytes;

@@ -130,8 +130,8 @@ class Source final : public TransferSource {
     if (failed_) return {"SYNC_ABANDONED", "its last round has failed"};
     FALCON_CHECK(step_ == Step::kIdle || (copy_ != nullptr && step_ != Step::kCopy));
     std::vector<std::byte> devices;
-    if (Status s = ReadFile(path, kStateBytesMax, &devices); !s.ok()) return s;
-    if (devices.size() + plane.size() > kStateBytesMax)
+    if (Status s = ReadFile(path, options_.state_bytes(), &devices); !s.ok()) return s;
+    if (devices.size() + plane.size() > options_.state_bytes())
       return {"SYNC_MEMORY", "the state is larger than a session can carry"};
     state_record_ = {op, boot_op, pages_ == 0 ? 0 : round_, devices.size(), plane.size()};
     state_ = std::move(devices);

@@ -58,7 +58,7 @@ class Target final : public TransferTarget {
   }
 
   Status MakeReady() override {
-    const size_t bytes = TargetInboxBytes(pages_);
+    const size_t bytes = TargetInboxBytes(pages_) + options_.video_bytes;
     if (Status s = inbox_.Make(options_.inbox_path, bytes, options_.reserve_inbox); !s.ok())
       return s;
     if (Status s = inbox_.Lock(*fabric_); !s.ok()) return s;

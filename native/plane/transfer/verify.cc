@@ -122,7 +122,7 @@ class Session final : public VerifySession {
       if (!s.ok()) return s;
     }
     if (!options_.source) return Ok();
-    const size_t bytes = RecordBytes(page_count_);
+    const size_t bytes = RecordBytes(page_count_) + options_.video_bytes;
     if (Status s = inbox_.Make(options_.inbox_path, bytes, options_.reserve_inbox); !s.ok())
       return s;
     return inbox_.Lock(*fabric_);
@@ -147,12 +147,12 @@ class Session final : public VerifySession {
   Status Take(Op op, const std::string& path, PlaneFacts facts) override {
     FALCON_CHECK(step_ == Step::kLooked);
     op_ = op;
-    if (Status s = ReadFile(path, kStateBytesMax, &own_.devices); !s.ok()) return s;
+    if (Status s = ReadFile(path, options_.state_bytes(), &own_.devices); !s.ok()) return s;
     own_.flows = std::move(facts.flows);
     own_.builtin = std::move(facts.builtin);
     own_.frames_waiting = facts.frames_waiting;
     if (own_.flows.size() * sizeof(FlowFacts) + own_.builtin.size() + own_.devices.size() >
-        kStateBytesMax)
+        options_.state_bytes())
       return {"SYNC_MEMORY", "the state is larger than a session can carry"};
     std::ranges::sort(own_.flows, Before);
     own_.pages = PageSet(page_count_);

@@ -270,7 +270,9 @@ static uint32_t take(void)
     if (kvm_enabled()) {
         falcon_kvm_before_save();
     }
+    falcon_renderer_before_save();
     status = stage(&err);
+    falcon_renderer_after_save();
     if (kvm_enabled()) {
         falcon_kvm_after_save();
     }

@@ -1,5 +1,5 @@
 /*
- * What AHCI and the serial port need in a replicated guest
+ * What AHCI, QXL and the serial port need in a replicated guest
  *
  * Copyright (c) 2026 The Falcon authors
  *
@@ -81,6 +81,42 @@ void falcon_mapping_written(void *host, size_t bytes)
     /* A bounce buffer is written back when it is unmapped. */
     if (mr) {
         memory_region_set_dirty(mr, offset, bytes);
+    }
+}
+
+static struct {
+    bool (*stop)(void *opaque, bool always);
+    void (*start)(void);
+    void *opaque;
+    bool stopped;
+} renderer;
+
+void falcon_set_renderer(bool (*stop)(void *opaque, bool always),
+                         void (*start)(void), void *opaque)
+{
+    renderer.stop = stop;
+    renderer.start = start;
+    renderer.opaque = opaque;
+}
+
+void falcon_renderer_before_save(void)
+{
+    renderer.stopped = renderer.stop && renderer.stop(renderer.opaque, false);
+}
+
+void falcon_renderer_after_save(void)
+{
+    if (renderer.stopped) {
+        renderer.stopped = false;
+        renderer.start();
+    }
+}
+
+void falcon_renderer_before_load(void)
+{
+    /* It would take commands from rings that are loaded before its state. */
+    if (renderer.stop) {
+        renderer.stop(renderer.opaque, true);
     }
 }
 

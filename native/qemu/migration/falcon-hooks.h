@@ -120,6 +120,14 @@ uint32_t falcon_word(FalconWords *words, uint32_t value);
 void falcon_word_bytes(FalconWords *words, uint8_t *bytes, size_t count);
 bool falcon_words_load(const FalconWords *words);
 
+/*
+ * A display whose own thread draws into its memory (hw/display/qxl.c).  @stop
+ * finishes and logs what was drawn, and returns true if @start has to follow.
+ * Unless @always is set, it leaves a thread alone that has had nothing to do.
+ */
+void falcon_set_renderer(bool (*stop)(void *opaque, bool always),
+                         void (*start)(void), void *opaque);
+
 /* Of devices whose state is private to their files. */
 void falcon_cirrus_words(FalconWords *words, Object *device);
 void falcon_rtl8139_words(FalconWords *words, Object *device);

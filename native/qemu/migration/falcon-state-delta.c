@@ -118,11 +118,14 @@ static bool update_page(RAMBlock *rb, size_t page, uint32_t place)
     uint8_t *before = delta.blocks->data + place;
     uint32_t difference;
 
-    if (!falcon_is_video_ram(rb) && buffer_is_zero(now, PAGE_BYTES) != !place) {
-        return false;
+    if (!place) {
+        return buffer_is_zero(now, PAGE_BYTES);
     }
-    if (!place || !memcmp(before, now, PAGE_BYTES)) {
+    if (!memcmp(before, now, PAGE_BYTES)) {
         return true;
+    }
+    if (buffer_is_zero(now, PAGE_BYTES) && !falcon_is_video_ram(rb)) {
+        return false;
     }
     /* A CRC is linear in the difference of two inputs of the same length. */
     difference = falcon_state_checksum(before, PAGE_BYTES) ^

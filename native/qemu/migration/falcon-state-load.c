@@ -373,6 +373,7 @@ static bool load_all(const GArray *blocks, const uint8_t *devices, size_t size,
 {
     guint i;
 
+    falcon_renderer_before_load();
     /* Otherwise each PCI BAR that is unmapped rebuilds the memory map. */
     memory_region_transaction_begin();
     qemu_system_reset(SHUTDOWN_CAUSE_SNAPSHOT_LOAD);

@@ -126,13 +126,26 @@ static void put_sections(GByteArray *out)
     stl_le_p(out->data + at, list.count);
 }
 
-bool falcon_is_video_ram(RAMBlock *rb)
+/* QXL has 128 MiB, of which a text console uses a few. */
+#define QXL_GROUP_PAGES (MiB / PAGE_BYTES)
+
+static bool is_qxl_ram(RAMBlock *rb)
 {
-    return memory_region_is_logging(rb->mr, DIRTY_MEMORY_VGA);
+    return object_dynamic_cast(memory_region_owner(rb->mr), "pci-qxl");
 }
 
+bool falcon_is_video_ram(RAMBlock *rb)
+{
+    return memory_region_is_logging(rb->mr, DIRTY_MEMORY_VGA) || is_qxl_ram(rb);
+}
+
+/*
+ * A page that enters a file with @places moves all behind it.  So such a file
+ * also lists the zero pages of video RAM; of QXL's, those near a used one.
+ */
 static void put_block(GByteArray *out, RAMBlock *rb, GArray *places)
 {
+    bool grouped = places && is_qxl_ram(rb);
     bool all = places && falcon_is_video_ram(rb);
     uint32_t pages = 0;
     uint32_t at, i;
@@ -146,7 +159,12 @@ static void put_block(GByteArray *out, RAMBlock *rb, GArray *places)
         const uint8_t *page = rb->host + (size_t)i * PAGE_BYTES;
         uint32_t place = 0;
 
-        if (all || !buffer_is_zero(page, PAGE_BYTES)) {
+        if (grouped && i % QXL_GROUP_PAGES == 0) {
+            size_t rest = rb->used_length - (size_t)i * PAGE_BYTES;
+
+            all = !buffer_is_zero(page, MIN(rest, MiB));
+        }
+        if (all || (!grouped && !buffer_is_zero(page, PAGE_BYTES))) {
             put_u32(out, i);
             place = out->len;
             g_byte_array_append(out, page, PAGE_BYTES);
@@ -236,14 +254,18 @@ GByteArray *falcon_state_pack(Error **errp)
 {
     RAMBlock *main_ram = falcon_main_ram(errp);
     GByteArray *out;
+    bool saved;
 
     if (!main_ram) {
         return NULL;
     }
     out = g_byte_array_new();
+    falcon_renderer_before_save();
     falcon_state_put_head(out, main_ram);
     falcon_state_put_blocks(out, main_ram, NULL);
-    if (!falcon_state_put_devices(out, errp)) {
+    saved = falcon_state_put_devices(out, errp);
+    falcon_renderer_after_save();
+    if (!saved) {
         g_byte_array_free(out, true);
         return NULL;
     }

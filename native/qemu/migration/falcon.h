@@ -91,4 +91,9 @@ bool falcon_state_test(const uint8_t *buf, size_t size, Error **errp);
 /* The machine waits for a migration, which has only QEMU's own device state. */
 void falcon_omitted_expect_migration(void);
 
+/* See falcon_set_renderer().  After a load it starts with the guest. */
+void falcon_renderer_before_save(void);
+void falcon_renderer_after_save(void);
+void falcon_renderer_before_load(void);
+
 #endif /* MIGRATION_FALCON_H */

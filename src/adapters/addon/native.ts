@@ -199,6 +199,8 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   /** The most that one checkpoint carries. */
   readonly stagedPages?: number;
   readonly overshootPages?: number;
+  /** Video memory that a device state may hold beyond the usual limit. */
+  readonly videoBytes?: number;
   readonly busy: boolean;
   readonly spinNs: number;
   /** Threads of the data path run with realtime priority, if that is permitted. */

@@ -3,6 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { qxlBytesOf } from '../../lib/domain.js';
+import type { DomainMachine } from '../../lib/domain.js';
+import { needsNewerQemu, qemuSeries } from '../../lib/machine-types.js';
 import { repositoryRoot } from '../../lib/root.js';
 
 export interface GuestFiles {
@@ -17,10 +20,16 @@ export interface KernelFiles extends GuestFiles {
   readonly initrd: string;
 }
 
-/** Paths; null: what is built here. */
-export interface NamedFiles {
-  readonly firmware: 'kernel' | 'bios' | 'uefi';
+/** What decides which QEMU a VM runs on. */
+export interface QemuNeeds {
+  /** null: one of Falcon's own. */
   readonly qemu: string | null;
+  readonly domain?: Partial<Pick<DomainMachine, 'machineType' | 'devices'>> | undefined;
+}
+
+/** Paths; null: what is built here. */
+export interface NamedFiles extends QemuNeeds {
+  readonly firmware: 'kernel' | 'bios' | 'uefi';
   readonly kernel: string | null;
   readonly initrd: string | null;
   /** A guest with disks keeps its data there. */
@@ -51,8 +60,17 @@ export function kernelFiles(vm: NamedFiles, aloud = false): KernelFiles {
   };
 }
 
-export function binaryOf({ qemu }: Pick<NamedFiles, 'qemu'>, aloud: boolean): string {
-  return qemu ?? built(aloud, 'cluster/qemu/build', '--cached');
+export function binaryOf(vm: QemuNeeds, aloud: boolean): string {
+  return vm.qemu ?? built(aloud, 'cluster/qemu/build', '--cached', ...buildOptionsOf(vm));
+}
+
+/** The options of cluster/qemu/build for the build that has the VM's machine type and display. */
+export function buildOptionsOf({ domain }: Pick<QemuNeeds, 'domain'>): string[] {
+  const { machineType = '', devices = [] } = domain ?? {};
+  return [
+    ...(needsNewerQemu(machineType) ? ['--series', qemuSeries.newer] : []),
+    ...(qxlBytesOf({ devices }) > 0 ? ['--spice'] : []),
+  ];
 }
 
 export function selftestKernel(): string {

@@ -2,6 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { ovmfDirectory } from '../../lib/bundled.js';
 import { topologyOf } from '../../lib/domain.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import type { Hardware } from '../../lib/hardware.js';
@@ -199,18 +200,18 @@ function boardArguments(m: QemuMachine, ramId: string, ramOptions = ''): string[
 
 /** Of Debian's package ovmf: the build that Debian 12 and 13 both have. */
 export const uefi = {
-  code: '/usr/share/OVMF/OVMF_CODE_4M.fd',
-  variables: '/usr/share/OVMF/OVMF_VARS_4M.fd',
+  code: join(ovmfDirectory, 'OVMF_CODE_4M.fd'),
+  variables: join(ovmfDirectory, 'OVMF_VARS_4M.fd'),
 } as const;
 
 /** With SMM, and with Microsoft's keys enrolled. */
 export const secureUefi = {
-  code: '/usr/share/OVMF/OVMF_CODE_4M.secboot.fd',
-  variables: '/usr/share/OVMF/OVMF_VARS_4M.ms.fd',
+  code: join(ovmfDirectory, 'OVMF_CODE_4M.secboot.fd'),
+  variables: join(ovmfDirectory, 'OVMF_VARS_4M.ms.fd'),
 } as const;
 
 /** A VM that was made with the smaller build, which only Debian 12 has, keeps it: its variables fit no other. */
-const smallUefi = { code: '/usr/share/OVMF/OVMF_CODE.fd', variablesBytes: 128 * 1024 } as const;
+const smallUefi = { code: join(ovmfDirectory, 'OVMF_CODE.fd'), variablesBytes: 128 * 1024 } as const;
 
 export function uefiCodeFor(variables: string): string {
   return (statSync(variables).size === smallUefi.variablesBytes ? smallUefi : uefi).code;

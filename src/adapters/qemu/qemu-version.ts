@@ -4,9 +4,11 @@ import { dirname, join } from 'node:path';
 import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { buildOptionsOf } from './guest-files.js';
+import type { QemuNeeds } from './guest-files.js';
 
 /** `qemu`: the binary; null or absent: Falcon's own. */
-export interface ConfiguredVm {
+export interface ConfiguredVm extends Pick<QemuNeeds, 'domain'> {
   readonly kind: 'qemu' | 'none';
   readonly qemu?: string | null;
 }
@@ -19,7 +21,8 @@ export function qemuVersionOf(binary: string): string | null {
 /** Of the QEMU that a daemon started now would use. Builds nothing. */
 export function installedQemuVersion(vm: ConfiguredVm | null): string | null {
   if (vm !== null && vm.kind !== 'qemu') return null;
-  const binary = vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find');
+  const binary =
+    vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find', ...buildOptionsOf(vm ?? {}));
   return binary === null || binary === '' ? null : qemuVersionOf(binary);
 }
 

@@ -6,10 +6,9 @@ import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { existsSync } from 'node:fs';
 
+import { swtpmProgram } from '../../lib/bundled.js';
 import { FalconError } from '../../lib/errors.js';
 import { SharedFile } from './shared-file.js';
-
-const program = '/usr/bin/swtpm';
 
 /** The child's descriptor of its control channel. */
 export const swtpmControlFd = 3;
@@ -17,7 +16,7 @@ export const swtpmControlFd = 3;
 const stateFd = 4;
 
 export function hasSwtpm(): boolean {
-  return existsSync(program);
+  return existsSync(swtpmProgram);
 }
 
 /** It ends when QEMU closes its data channel. Errors: QEMU_FAILED, those of `SharedFile`. */
@@ -28,7 +27,7 @@ export function spawnSwtpm(
   if (!hasSwtpm()) throw new FalconError('QEMU_FAILED', "a TPM needs Debian's package swtpm");
   const identity = user === null ? [] : [`--reuid=${user}`, `--regid=${user}`, '--clear-groups'];
   const words = [
-    ...[...identity, '--no-new-privs', '--', program, 'socket', '--tpm2', '--terminate'],
+    ...[...identity, '--no-new-privs', '--', swtpmProgram, 'socket', '--tpm2', '--terminate'],
     ...['--log', `prefix=${log.prefix}`],
     ...['--tpmstate', `backend-uri=file:///proc/self/fd/${stateFd}`],
     ...['--ctrl', `type=unixio,clientfd=${swtpmControlFd}`, '--seccomp', 'action=kill'],

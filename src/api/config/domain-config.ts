@@ -5,11 +5,11 @@ import {
   deviceObjections,
   devicesOf,
   isNic,
-  machineTypePattern,
   sectionNames,
   sectionObjections,
   smbiosObjections,
 } from '../../lib/domain.js';
+import { machineTypePattern } from '../../lib/machine-types.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import { lowerCaseName, text } from '../fields.js';
 import type { VmDevices } from './hardware-config.js';

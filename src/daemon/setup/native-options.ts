@@ -15,6 +15,7 @@ import { forces, ledBy } from '../../consensus/safety.js';
 import type { SafetyState } from '../../consensus/safety.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
+import { qxlBytesOf } from '../../lib/domain.js';
 import { releaseModes } from '../../lib/release-mode.js';
 
 export const nsPerMs = 1e6;
@@ -119,6 +120,7 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
     // A QEMU that the configuration names may be of 12e4283 or older, and refuse such a tap.
     tapGso: vm.kind === 'qemu' && vm.qemu === null,
     mtu: vm.kind === 'qemu' ? vm.mtu : 0,
+    videoBytes: vm.kind === 'qemu' && vm.domain !== undefined ? qxlBytesOf(vm.domain) : 0,
     busy: poll.mode === 'busy',
     spinNs: poll.spinUs * 1000,
     realtime: realtime(config),

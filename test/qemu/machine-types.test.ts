@@ -1,0 +1,45 @@
+/** Ubuntu's machine types are those of QEMU under other names. */
+import { execFileSync } from 'node:child_process';
+import { dirname, join } from 'node:path';
+
+import t from 'tap';
+
+import { isNewer, machineVersionOf, ubuntuMachines } from '../../src/lib/machine-types.js';
+import { cannotRun, qemuBinary } from './lab.js';
+
+t.setTimeout(300_000);
+
+function qemu(words: string, input = ''): string {
+  const share = join(dirname(qemuBinary()), 'share');
+  return execFileSync(qemuBinary(), ['-L', share, ...words.split(' ')], {
+    input,
+    encoding: 'utf8',
+    stdio: 'pipe',
+  });
+}
+
+/** The devices with their properties, and the memory map. */
+function hardwareOf(type: string): string {
+  const devices = '-device virtio-net-pci,romfile= -device virtio-balloon-pci -device VGA';
+  return qemu(
+    `-M ${type} -S -nodefaults -display none -monitor stdio ${devices}`,
+    'info qtree\ninfo mtree\nquit\n',
+  );
+}
+
+void t.test('each has the hardware of the type that it stands for', { skip: cannotRun() }, async (t) => {
+  const series = /version (\d+\.\d+)/.exec(qemu('-version'))![1]!;
+  const types = Object.keys(ubuntuMachines)
+    .flatMap((release) => [`pc-i440fx-${release}`, `pc-q35-${release}`])
+    .filter((type) => !isNewer(machineVersionOf(type)!, series));
+  t.same(
+    qemu('-M help')
+      .match(/^pc-\w+-[a-z]+/gm)
+      ?.sort(),
+    [...types].sort(),
+    'QEMU and Falcon list the same',
+  );
+  for (const type of types)
+    t.equal(hardwareOf(type), hardwareOf(type.replace(/[a-z]+$/, machineVersionOf(type)!)), type);
+  t.not(hardwareOf('pc-q35-bionic'), hardwareOf('pc-q35-jammy'), 'versions can be told apart');
+});
