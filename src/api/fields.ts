@@ -72,7 +72,7 @@ export const bridgePort = z
   .string('must be the name of a network interface')
   .refine(
     (port) => interfaceName.safeParse(parsePort(port).bridge).success,
-    'must be the name of a network interface, with an optional VLAN from 1 to 4094 as in br0:20',
+    'must be the name of a network interface, with an optional VLAN from 1 to 4094 as in br0:20, and trunks as in br0:trunk=10+30-39',
   );
 
 export const clusterName = text(

@@ -11,7 +11,7 @@ import { nodeNamed } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
-import { parsePort } from '../lib/bridge-port.js';
+import { parsePort, vlanBridgeOf } from '../lib/bridge-port.js';
 import type { JoinedTap } from '../lib/bridge-port.js';
 import { formatError } from '../lib/errors.js';
 import { sleep } from '../lib/time.js';
@@ -84,7 +84,9 @@ class LinkChanges {
 
   /** Returns when one of these taps or their bridges has changed, or after a while. */
   async next(taps: readonly JoinedTap[]): Promise<void> {
-    this.names = new Set(taps.flatMap(({ tap, bridge }) => [tap, parsePort(bridge).bridge]));
+    this.names = new Set(
+      taps.flatMap(({ tap, bridge }) => [tap, parsePort(bridge).bridge, vlanBridgeOf(parsePort(bridge))]),
+    );
     if (!this.changed)
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, bounds.tapLookMs);

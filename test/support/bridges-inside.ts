@@ -5,7 +5,15 @@
 import { execFileSync, spawn } from 'node:child_process';
 
 import { holderOf } from '../../src/adapters/host/address-probe.js';
-import { bridgesHere, joinBridges, leaveBridges, onNetwork } from '../../src/adapters/host/bridge.js';
+import {
+  bridgesHere,
+  joinBridges,
+  leaveBridges,
+  onNetwork,
+  restoreTap,
+  vlansOf,
+} from '../../src/adapters/host/bridge.js';
+import type { JoinedTap } from '../../src/lib/bridge-port.js';
 import { waitUntil } from '../../src/lib/time.js';
 
 const [kind, qemu] = process.argv.slice(2);
@@ -13,14 +21,21 @@ const sh = (line: string): string => execFileSync('sh', ['-ec', line], { encodin
 const isOvs = kind === 'openvswitch';
 const answers = async (port: string): Promise<boolean> =>
   (await onNetwork(port, (device) => holderOf(device, '10.0.2.2'))) !== null;
-const join = (bridge: string): void => joinBridges([{ tap: 'vm0', bridge, mtu: 1500, learning: true }]);
+const tapOn = (bridge: string): JoinedTap => ({ tap: 'vm0', bridge, mtu: 1500, learning: true });
+const join = (bridge: string): void => joinBridges([tapOn(bridge)]);
+
+function vlansOfTrunk(): number[] {
+  join('br0:20:trunk=10+30-31');
+  const found = isOvs ? sh('ovs-vsctl get port vm0 tag trunks').match(/\d+/g)!.map(Number) : vlansOf('vm0');
+  return found.sort((a, b) => a - b);
+}
 
 // br1 stands for another host, behind a trunk.
 for (const name of ['br0', 'br1'])
   sh(
     isOvs
       ? `ovs-vsctl add-br ${name} -- set bridge ${name} datapath_type=netdev`
-      : `ip link add ${name} up type bridge vlan_filtering 1`,
+      : `ip link add ${name} up type bridge vlan_filtering ${kind === 'plain' ? 0 : 1}`,
   );
 join('br0:30');
 join('br0:20');
@@ -32,6 +47,8 @@ for (const n of [0, 1])
       ? `ovs-vsctl add-port br${n} up${n}`
       : `ip link set up${n} master br${n}; bridge vlan add dev up${n} vid 20-30`,
   );
+// The VLAN's own bridge gets the new uplink.
+if (kind === 'plain') restoreTap(tapOn('br0:20'));
 const guest = spawn(
   qemu!,
   '-M none -nodefaults -display none -net user -net tap,ifname=vm0,script=no,downscript=no'.split(' '),
@@ -43,10 +60,11 @@ const reached = [
   await answers('br1'),
 ];
 guest.kill();
+const trunk = kind === 'plain' ? null : vlansOfTrunk();
 leaveBridges(['vm0']);
 const ports = sh(
   isOvs
     ? 'ovs-vsctl list-ports br0; ovs-vsctl list-ports br1'
-    : 'bridge link | grep -oE "^[0-9]+: \\w+" | cut -d" " -f2 | sort',
+    : 'bridge link | grep -oE "^[0-9]+: [a-z0-9.]+" | cut -d" " -f2 | sort',
 );
-process.stdout.write(JSON.stringify({ isolated, joined: bridgesHere()[0], reached, ports }));
+process.stdout.write(JSON.stringify({ isolated, joined: bridgesHere()[0], reached, trunk, ports }));

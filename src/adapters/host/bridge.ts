@@ -2,9 +2,9 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 
-import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
-import type { Bridge, JoinedTap } from '../../lib/bridge-port.js';
-import { errnoOf, FalconError } from '../../lib/errors.js';
+import { parsePort, rangeText, vlanBridgeOf, vlanRemedy, vlansIn, whyNoPort } from '../../lib/bridge-port.js';
+import type { Bridge, BridgePort, JoinedTap } from '../../lib/bridge-port.js';
+import { asFalconError, errnoOf, FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
 
 interface Link {
@@ -44,18 +44,36 @@ export function restoreTap(joined: JoinedTap): string | null {
 }
 
 function lostBy({ tap, bridge: port, mtu, learning }: JoinedTap): string | null {
-  const { bridge, vlan } = parsePort(port);
+  const parsed = parsePort(port);
+  const { bridge, vlan, trunks } = parsed;
   const [link] = links('dev', tap);
   if (link === undefined) return 'device';
   if (link.flags?.includes('UP') !== true) return 'link';
   if (link.mtu !== mtu) return 'MTU';
-  if (link.master !== bridge) {
+  const isOnVlanBridge = vlan !== null && link.master === vlanBridgeOf(parsed);
+  if (link.master !== bridge && !isOnVlanBridge) {
     if (link.master === undefined || askOvs('port-to-br', tap)[0] !== bridge) return 'bridge';
     return vlan === null || askOvs('get', 'port', tap, 'tag')[0] === String(vlan) ? null : 'VLAN';
   }
   const slave = link.linkinfo?.info_slave_data;
   if (slave?.learning !== learning || slave.flood !== true) return 'port settings';
-  return vlan === null || vlansOf(tap).join() === String(vlan) ? null : 'VLAN';
+  if (vlan === null && trunks === undefined) return null;
+  const all = links();
+  const filters = all.some(
+    ({ ifname, linkinfo }) => ifname === bridge && linkinfo?.info_data?.vlan_filtering === 1,
+  );
+  if (isOnVlanBridge) return !filters && missingUplinks(parsed, all).length === 0 ? null : 'VLAN';
+  return (filters ? hasVlans(tap, parsed) : vlan === null) ? null : 'VLAN';
+}
+
+/** Without an access VLAN, the port keeps the bridge's default beside its trunks. */
+function hasVlans(tap: string, { vlan, trunks = [] }: BridgePort): boolean {
+  const wanted = new Set([...(vlan === null ? [] : [vlan]), ...vlansIn(trunks)]);
+  const found = vlansOf(tap);
+  return (
+    found.filter((one) => wanted.has(one)).length === wanted.size &&
+    (vlan === null || found.length === wanted.size)
+  );
 }
 
 /** Errors: TAP_OPEN. */
@@ -67,36 +85,97 @@ function kindOf(port: string): Bridge['kind'] {
 }
 
 function attach({ tap, bridge: port, mtu, learning }: JoinedTap, kind: Bridge['kind']): void {
-  const { bridge, vlan } = parsePort(port);
+  const parsed = parsePort(port);
+  const { bridge, vlan, trunks } = parsed;
   ip('link', 'set', tap, 'mtu', String(mtu));
   if (kind === 'openvswitch') {
+    const settings = [
+      ...(vlan === null ? [] : [`tag=${vlan}`]),
+      ...(trunks === undefined ? [] : [`trunks=${vlansIn(trunks).join(',')}`, 'vlan_mode=native-untagged']),
+    ];
     // Its database outlasts the tap.
     run('ovs-vsctl', ovsTimeout, '--if-exists', 'del-port', tap);
-    run('ovs-vsctl', ovsTimeout, 'add-port', bridge, tap, ...(vlan === null ? [] : [`tag=${vlan}`]));
+    run('ovs-vsctl', ovsTimeout, 'add-port', bridge, tap, ...settings);
   } else {
-    ip('link', 'set', tap, 'master', bridge);
+    ip('link', 'set', tap, 'master', kind === 'plain' && vlan !== null ? makeVlanBridge(parsed) : bridge);
     ip('link', 'set', tap, 'type', 'bridge_slave', 'learning', learning ? 'on' : 'off', 'flood', 'on');
-    if (vlan !== null) {
-      for (const other of vlansOf(tap).filter((one) => one !== vlan))
-        run('bridge', 'vlan', 'del', 'dev', tap, 'vid', String(other));
-      run('bridge', 'vlan', 'add', 'dev', tap, 'vid', String(vlan), 'pvid', 'untagged');
-    }
+    if (kind === 'vlan-aware') setVlans(tap, parsed);
   }
   ip('link', 'set', tap, 'up');
 }
 
+function setVlans(tap: string, { vlan, trunks = [] }: BridgePort): void {
+  const change = (verb: string, vid: string, ...flags: string[]): string =>
+    run('bridge', 'vlan', verb, 'dev', tap, 'vid', vid, ...flags);
+  if (vlan !== null) {
+    const wanted = new Set([vlan, ...vlansIn(trunks)]);
+    for (const other of vlansOf(tap).filter((one) => !wanted.has(one))) change('del', String(other));
+  }
+  for (const range of trunks) change('add', rangeText(range));
+  if (vlan !== null) change('add', String(vlan), 'pvid', 'untagged');
+}
+
+/** The bridge's uplinks whose VLAN device is not up in the VLAN's bridge. */
+function missingUplinks(port: BridgePort, all: readonly Link[]): Link[] {
+  const isJoined = ({ ifname }: Link): boolean =>
+    all.some(
+      (one) =>
+        one.ifname === `${ifname}.${port.vlan}` &&
+        one.master === vlanBridgeOf(port) &&
+        one.flags?.includes('UP'),
+    );
+  return all.filter((link) => link.master === port.bridge && isNic(link) && !isJoined(link));
+}
+
+/** Proxmox VE makes the same devices for its own VMs, so both can share them. Returns the name. Errors: TAP_OPEN. */
+function makeVlanBridge(port: BridgePort): string {
+  const [name, all] = [vlanBridgeOf(port), links()];
+  const named = (wanted: string): Link | undefined => all.find(({ ifname }) => ifname === wanted);
+  try {
+    for (const { ifname } of missingUplinks(port, all)) {
+      const device = `${ifname}.${port.vlan}`;
+      const master = named(device)?.master ?? name;
+      if (master !== name) throw new FalconError('TAP_OPEN', `${device} is a port of ${master}`);
+      if (named(device) === undefined)
+        ip('link', 'add', 'link', ifname, 'name', device, 'type', 'vlan', 'id', String(port.vlan));
+    }
+  } catch (error) {
+    const why = `${port.bridge} is not VLAN-aware, and it gets no bridge for VLAN ${port.vlan}`;
+    throw new FalconError('TAP_OPEN', `${why} (${asFalconError(error).detail}); ${vlanRemedy}`, {
+      cause: error,
+    });
+  }
+  if (named(name) === undefined) {
+    ip('link', 'add', 'name', name, 'type', 'bridge');
+    // The host itself stays out of the guest's VLAN.
+    says('ip', 'link', 'set', name, 'addrgenmode', 'none');
+  }
+  for (const { ifname } of missingUplinks(port, all))
+    ip('link', 'set', `${ifname}.${port.vlan}`, 'up', 'master', name);
+  ip('link', 'set', name, 'up');
+  return name;
+}
+
+/** A port that leads out of the host: not one of a guest, a container, a probe or Proxmox VE's firewall. */
+function isNic(link: Link): boolean {
+  return link.linkinfo?.info_kind !== 'tun' && !/^(veth|fwpr|fwln|probe)/.test(link.ifname);
+}
+
 /** Of a port of a Linux bridge. */
 export function vlansOf(device: string): number[] {
-  const ports = JSON.parse(says('bridge', '-json', 'vlan', 'show', 'dev', device) || '[]') as readonly {
-    readonly vlans?: readonly { readonly vlan: number }[];
+  const shown = says('bridge', '-json', '-compressvlans', 'vlan', 'show', 'dev', device);
+  const ports = JSON.parse(shown || '[]') as readonly {
+    readonly vlans?: readonly { readonly vlan: number; readonly vlanEnd?: number }[];
   }[];
-  return ports.flatMap(({ vlans = [] }) => vlans.map(({ vlan }) => vlan));
+  return vlansIn(
+    ports.flatMap(({ vlans = [] }) => vlans.map(({ vlan, vlanEnd = vlan }) => [vlan, vlanEnd] as const)),
+  );
 }
 
 /** Gives `work` a device that is on the same network as a NIC at `port`. Errors: TAP_OPEN. */
 export async function onNetwork<T>(port: string, work: (device: string) => Promise<T>): Promise<T> {
   const kind = kindOf(port);
-  if (kind !== 'openvswitch' && parsePort(port).vlan === null) return work(port);
+  if (kind !== 'openvswitch' && parsePort(port).vlan === null) return work(parsePort(port).bridge);
   const tap = `probe${randomBytes(4).toString('hex')}`;
   const { mtu } = links().find(({ ifname }) => ifname === parsePort(port).bridge) ?? { mtu: 1500 };
   ip('link', 'add', tap, 'address', highAddress(), 'type', 'veth', 'peer', 'name', `${tap}p`);

@@ -4,7 +4,7 @@ import { dirname } from 'node:path';
 import { DOMParser, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 import type { Document, Element } from '@xmldom/xmldom';
 
-import { parsePort, portText } from '../../lib/bridge-port.js';
+import { parsePort, portText, vlansIn } from '../../lib/bridge-port.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 
@@ -168,11 +168,16 @@ export class DomainXml {
 
   /** `port`: with its VLAN, if it has one. */
   setBridge(nic: Element, port: string, isOpenVswitch = false): void {
-    const { bridge, vlan } = parsePort(port);
+    const { bridge, vlan, trunks } = parsePort(port);
     nic.setAttribute('type', 'bridge');
     removeChildren(nic, 'target', 'vlan', 'virtualport');
     this.put(nic, ['source', { bridge }]);
-    if (vlan !== null) this.append(nic, ['vlan', {}, [['tag', { id: vlan }]]]);
+    if (trunks !== undefined) {
+      const tagged = vlansIn(trunks).filter((id) => id !== vlan);
+      const native = vlan === null ? [] : [{ id: vlan, nativeMode: 'untagged' }];
+      const tags = [...native, ...tagged.map((id) => ({ id }))];
+      this.append(nic, ['vlan', { trunk: 'yes' }, tags.map((tag) => ['tag', tag] as const)]);
+    } else if (vlan !== null) this.append(nic, ['vlan', {}, [['tag', { id: vlan }]]]);
     if (isOpenVswitch) this.append(nic, ['virtualport', { type: 'openvswitch' }]);
   }
 

@@ -32,20 +32,22 @@ async function expectVlan(t: Test, kind: string, around: readonly string[], env 
     isolated: { ...bridge, hasUplink: false },
     joined: { ...bridge, hasUplink: true },
     reached: [true, false, false],
-    ports: 'up0\nup1',
+    trunk: kind === 'plain' ? null : [10, 20, 30, 31],
+    ports: kind === 'plain' ? 'up0\nup0.20\nup1\nup1.20\nup1.30' : 'up0\nup1',
   });
 }
 
-// Not every kernel has VLAN filtering, but that of the test bed does.
-void t.test('a VLAN-aware bridge', { skip, timeout }, (t) =>
-  expectVlan(t, 'vlan-aware', [
-    join(repositoryRoot, 'cluster/softroce/run'),
-    ...['--devices', '1', '--cpus', '1'],
-    '--',
-    'unshare',
-    '--net',
-  ]),
-);
+// Not every kernel has VLANs, but that of the test bed does.
+for (const kind of ['vlan-aware', 'plain'])
+  void t.test(`a ${kind} bridge`, { skip, timeout }, (t) =>
+    expectVlan(t, kind, [
+      join(repositoryRoot, 'cluster/softroce/run'),
+      ...['--devices', '1', '--cpus', '1'],
+      '--',
+      'unshare',
+      '--net',
+    ]),
+  );
 
 void t.test('Open vSwitch', { skip, timeout }, (t) => {
   const place = temporaryDirectory(t);
@@ -59,7 +61,7 @@ void t.test('a bridge that does not join the hosts is caught', { skip, timeout }
   const directory = join(temporaryDirectory(t), 'c');
   const init = (bridge: string): ReturnType<typeof falcon> =>
     falcon('init', directory, ...hosts.options.slice(0, -1), bridge, '--address', '10.78.0.50/24');
-  t.match(await init('br0:20'), { status: 2, err: /br0 is not VLAN-aware/ });
+  t.match(await init('br0:20:trunk=30'), { status: 2, err: /br0 is not VLAN-aware; turn/ });
   t.notOk(existsSync(directory));
   t.match(await init('br1'), { status: 0, err: /warning: br1 on h1 has no uplink/ });
 
