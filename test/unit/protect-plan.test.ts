@@ -30,22 +30,32 @@ function fitted(xml: DomainXml, reboots: boolean, ...drop: string[]): string[] {
 
 void t.test('what stops a live move is what a reboot replaces, and nothing else', async (t) => {
   const foreign = (): DomainXml =>
-    domain("<video><model type='qxl'/></video><sound model='ich6'/><gadget/>", '', 'pc-q35-rhel9.4.0');
+    domain("<video><model type='vmvga'/></video><sound model='ich6'/><gadget/>", '', 'pc-q35-rhel9.4.0');
   t.same(fitted(foreign(), false), [
     "<type machine='pc-q35-rhel9.4.0'> is not supported: use --reboot",
     '<gadget> is not supported: use --reboot',
-    "<model type='qxl'> of <video> is not supported: use --reboot",
+    "<model type='vmvga'> of <video> is not supported: use --reboot",
   ]);
   const xml = foreign();
   t.same(fitted(xml, true), [
     "changed: <type machine='pc-q35-rhel9.4.0'> becomes pc-q35-7.2",
-    "changed: <model type='qxl'> of <video> becomes VGA with 16 MiB",
+    "changed: <model type='vmvga'> of <video> becomes VGA with 16 MiB",
     'dropped: <gadget>',
   ]);
   t.equal(
     xml.toString(),
     domain("<video><model type='vga' vram='16384'/></video><sound model='ich6'/>").toString(),
   );
+});
+
+void t.test("QXL and Ubuntu's machine types stay", async (t) => {
+  const findings = new Findings(false, []);
+  const qxl = (kiB: number): string =>
+    `<video><model type='qxl' ram='${kiB}' vram='65536' vgamem='16384'/></video>`;
+  fitDomain(domain(qxl(65_536), '', 'pc-q35-jammy'), ['pc-q35-jammy'], findings);
+  t.same(linesOf(findings), []);
+  t.match(fitted(domain(qxl(1 << 20)), false), [/qxl.* is not supported/]);
+  t.match(fitted(domain('', '', 'pc-q35-jammy-hpb'), false), [/jammy-hpb.* is not supported/]);
 });
 
 void t.test('the definition has the memory that the guest boots with', async (t) => {
@@ -117,6 +127,21 @@ void t.test('a VLAN goes into the XML and back', async (t) => {
     xml.setBridge(nic, bridgePort.parse(port));
     t.equal(portOf(nic), port);
   }
-  for (const port of ['br0:0', 'br0:4095', 'br0:', ':20', 'br0:1:2', '-x:3'])
+  xml.setBridge(nic, bridgePort.parse('br0:20:trunk=10+30-31'));
+  t.match(
+    xml.toString(),
+    /trunk='yes'><tag id='20' nativeMode='untagged'.><tag id='10'.><tag id='30'.><tag id='31'/,
+  );
+  for (const port of [
+    'br0:0',
+    'br0:4095',
+    'br0:',
+    ':20',
+    'br0:1:2',
+    'br0:trunk=',
+    'br0:trunk=9-3',
+    'br0:trunk=4095',
+    '-x:3',
+  ])
     t.notOk(bridgePort.safeParse(port).success, port);
 });

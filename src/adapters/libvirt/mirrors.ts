@@ -47,13 +47,17 @@ export async function findDisks(domain: Domain): Promise<(alias: string) => Doma
   };
 }
 
+export function mirrorId(index: number): string {
+  return `${prefix}${index}`;
+}
+
 export async function startMirror(
   domain: Domain,
   { node }: DomainDisk,
   path: string,
   index: number,
 ): Promise<void> {
-  const id = `${prefix}${index}`;
+  const id = mirrorId(index);
   const socket = await serveImage(path);
   await domain.execute('getfd', { fdname }, socket).finally(() => socket.destroy());
   const server = { type: 'fd', str: fdname };
@@ -101,7 +105,7 @@ export async function awaitMirrors(domain: Domain, report: Report): Promise<void
 export async function completeMirrors(domain: Domain, count: number): Promise<void> {
   // This fails for a job that has ended, and completes one that is ready.
   for (let index = 0; index < count; index++)
-    await domain.execute('block-job-cancel', { device: `${prefix}${index}` });
+    await domain.execute('block-job-cancel', { device: mirrorId(index) });
   const failed = (await concluded(domain)).find(({ error }) => error !== undefined);
   if (failed !== undefined) throw failure(failed);
 }

@@ -1,5 +1,6 @@
 /** One libvirt domain, through virsh. No shell is involved. */
 import { spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { basename } from 'node:path';
@@ -72,6 +73,16 @@ export class Libvirt {
           .split('\n');
         fail(lines.join('; ') || `it ended with ${code ?? signal}`);
       });
+    });
+  }
+
+  /** A virsh that runs until it is killed, and writes each line to its standard output at once. */
+  follow(args: readonly string[]): ChildProcess {
+    const virsh = ['stdbuf', '-oL', 'virsh', '--quiet', '--connect', this.uri, ...args];
+    return spawn('setpriv', ['--pdeathsig', 'TERM', '--', ...virsh], {
+      stdio: ['ignore', 'pipe', 'ignore'],
+      env: { ...process.env, LC_ALL: 'C.UTF-8' },
+      detached: true,
     });
   }
 

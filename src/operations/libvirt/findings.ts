@@ -1,5 +1,8 @@
 /** What `falcon protect` finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
 import { Differences } from '../../import/differences.js';
+import { FalconError } from '../../lib/errors.js';
+import { oneLine } from '../../lib/one-line.js';
+import type { Output } from '../output.js';
 
 export interface Obstacle {
   readonly what: string;
@@ -20,6 +23,10 @@ export class Findings {
     this.consented = consented;
   }
 
+  accepts(loss: string): boolean {
+    return this.consented.includes(loss);
+  }
+
   /** A running guest cannot lose it. After a reboot it has `replacement`, or nothing. */
   unsupported(what: string, replacement: string | null = null, remedy = byReboot): void {
     if (!this.reboots) this.obstacles.push({ what: `${what} is not supported`, remedy });
@@ -29,7 +36,7 @@ export class Findings {
 
   /** It holds data or keys, so the operator has to name it. `otherwise`: how to keep it. */
   loss(name: string, what: string, otherwise: string | null = null): void {
-    if (this.consented.includes(name)) return this.differences.dropped(what);
+    if (this.accepts(name)) return this.differences.dropped(what);
     const remedy = `${otherwise === null ? '' : `${otherwise}, or `}accept that with --drop ${name}`;
     this.obstacles.push({ what: `the VM would lose ${what}`, remedy });
   }
@@ -39,4 +46,15 @@ export class Findings {
     if (this.reboots) this.loss(name, what);
     else this.unsupported(what, null, remedy);
   }
+}
+
+/** Errors: MIGRATION_REFUSED if there are any. */
+export function refuseObstacles(obstacles: readonly Obstacle[], { out }: Output): void {
+  for (const { what, remedy } of obstacles) out(oneLine(`${what}: ${remedy}`));
+  const { length } = obstacles;
+  if (length > 0)
+    throw new FalconError(
+      'MIGRATION_REFUSED',
+      `${length} ${length === 1 ? 'obstacle' : 'obstacles'}; nothing was changed`,
+    );
 }

@@ -8,7 +8,7 @@ import {
 } from '../../adapters/libvirt/domain-xml.js';
 import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
 import { bounds } from '../../lib/bounds.js';
-import { machineTypePattern, ownMachineType } from '../../lib/domain.js';
+import { machineTypePattern, ownMachineType } from '../../lib/machine-types.js';
 import { quoted } from '../../lib/shell.js';
 import { randomMac } from '../create/import-devices.js';
 import type { Findings } from './findings.js';
@@ -50,6 +50,7 @@ const supported = new Map<string, (device: Element) => boolean>([
 const unpluggable = ['redirdev', 'hostdev', 'vsock', 'filesystem'];
 const holdingData = ['tpm', 'hostdev', 'filesystem'];
 const videoMemoryMaxKiB = 16 * 1024;
+const qxlMemoryMaxKiB = { ram: 128 * 1024, vram: 64 * 1024, vgamem: 64 * 1024, vram64: 0 };
 const ahciPorts = 6;
 
 function isPlainTpm(tpm: Element): boolean {
@@ -219,9 +220,10 @@ function fitModels(xml: DomainXml, findings: Findings): void {
   }
   const model = xml.find('devices', 'video', 'model');
   if (model === undefined) return;
-  const fits = Number(model.getAttribute('vram')) <= videoMemoryMaxKiB || !has(model, 'type', /^vga$/);
+  const limits = { vga: { vram: videoMemoryMaxKiB }, qxl: qxlMemoryMaxKiB }[model.getAttribute('type') ?? ''];
+  const fits = Object.entries(limits ?? {}).every(([name, most]) => Number(model.getAttribute(name)) <= most);
   if (
-    has(model, 'type', /^(vga|cirrus|virtio|none)$/) &&
+    has(model, 'type', /^(vga|cirrus|virtio|qxl|none)$/) &&
     fits &&
     attributeOf(model, 'acceleration', 'accel3d') !== 'yes'
   )

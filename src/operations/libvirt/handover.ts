@@ -15,11 +15,8 @@ import { isRecord } from '../../api/schema.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, syncDirectory } from '../../lib/forced-file.js';
-import { oneLine } from '../../lib/one-line.js';
 import { makePrivate } from '../../lib/private.js';
 import { quoted } from '../../lib/shell.js';
-import type { Output } from '../output.js';
-import type { Obstacle } from './findings.js';
 
 export interface Release {
   /** `releasing`: the guest may still continue under Falcon. `withdrawn`: it may have done so, and a domain's memory is stale. `released`: it never will. */
@@ -96,15 +93,4 @@ export function lockDomain(uuid: string): Lock {
   const lock = takeLock(`/run/falcon-domain-${uuid}.lock`);
   if (lock === null) throw new FalconError('ALREADY_RUNNING', 'another falcon command is moving this VM');
   return lock;
-}
-
-/** Errors: MIGRATION_REFUSED if there are any. */
-export function refuseObstacles(obstacles: readonly Obstacle[], { out }: Output): void {
-  for (const { what, remedy } of obstacles) out(oneLine(`${what}: ${remedy}`));
-  const { length } = obstacles;
-  if (length > 0)
-    throw new FalconError(
-      'MIGRATION_REFUSED',
-      `${length} ${length === 1 ? 'obstacle' : 'obstacles'}; nothing was changed`,
-    );
 }

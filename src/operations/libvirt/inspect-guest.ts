@@ -9,7 +9,7 @@ import { readDomain } from '../../import/libvirt.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { parseXml } from '../../import/xml.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
-import { sectionObjections, withoutCpuFeatures } from '../../lib/domain.js';
+import { isNic, sectionObjections, withoutCpuFeatures } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
@@ -43,6 +43,7 @@ export interface Inspection {
 }
 
 const agentPort = 'org.qemu.guest_agent.0';
+const ownRomBytes = 256 * 1024;
 const cpuProperties = [
   'family',
   'model',
@@ -73,8 +74,8 @@ export async function inspectGuest(inspection: Inspection): Promise<Guest> {
   const devices: Settings[] = [];
   for (const device of line.devices)
     devices.push(
-      device['driver'] === 'virtio-net-pci'
-        ? await withFeatures(device, inspection)
+      isNic(device)
+        ? await withRomSize(await withFeatures(device, inspection), inspection)
         : withDrive(device, inspection),
     );
   const { machineType, machine, topology, globals, smbios } = line;
@@ -96,23 +97,36 @@ function withDrive(device: Settings, { xml, source: { disks, cdroms } }: Inspect
 
 async function withFeatures(device: Settings, inspection: Inspection): Promise<Settings> {
   const nic = inspection.xml.nic(String(device['mac']));
-  return nic === undefined || (await resetsQueues(nic, inspection))
-    ? device
-    : { ...device, queue_reset: false };
+  if (nic === undefined || device['driver'] !== 'virtio-net-pci') return device;
+  return (await resetsQueues(nic, inspection)) ? device : { ...device, queue_reset: false };
+}
+
+/** A running guest keeps the size of its NIC's boot ROM, and Ubuntu's are larger than Falcon's. */
+async function withRomSize(device: Settings, { domain, xml, findings }: Inspection): Promise<Settings> {
+  const nic = xml.nic(String(device['mac']));
+  if (nic === undefined || findings.reboots) return device;
+  // QEMU has the property since 6.0. It is 2^32 - 1 without a ROM.
+  const romsize = Number(await propertyOf(domain, nic, 'romsize'));
+  return romsize > ownRomBytes && romsize < 2 ** 32 - 1 ? { ...device, romsize } : device;
+}
+
+/** null: the domain's QEMU has no such property. */
+async function propertyOf(domain: Domain, device: Element, property: string): Promise<unknown> {
+  const path = `/machine/peripheral/${attributeOf(device, 'alias', 'name')}`;
+  try {
+    return await domain.execute('qom-get', { path, property });
+  } catch (error) {
+    if (asFalconError(error).code === 'QMP_FAILED') return null;
+    throw error;
+  }
 }
 
 /** vhost-net withholds that feature. A guest that gained it in a reboot under Falcon could not go back. */
 async function resetsQueues(nic: Element, { domain, xml, findings }: Inspection): Promise<boolean> {
   if (findings.reboots)
     return xml.root.getAttribute('type') !== 'kvm' || attributeOf(nic, 'driver', 'name') === 'qemu';
-  const path = `/machine/peripheral/${attributeOf(nic, 'alias', 'name')}`;
-  try {
-    return (await domain.execute('qom-get', { path, property: 'queue_reset' })) === true;
-  } catch (error) {
-    // QEMU has it since 7.2.
-    if (asFalconError(error).code === 'QMP_FAILED') return false;
-    throw error;
-  }
+  // QEMU has it since 7.2.
+  return (await propertyOf(domain, nic, 'queue_reset')) === true;
 }
 
 async function inspectProcessor(inspection: Inspection, line: CommandLine): Promise<Processor> {

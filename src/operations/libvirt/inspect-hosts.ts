@@ -67,7 +67,7 @@ function bridgesOf(xml: DomainXml, obstacles: Obstacle[]): string[] {
 function withTapsVlan(port: string, nic: Element): string {
   const tap = attributeOf(nic, 'target', 'dev');
   const vlan = (tap === null ? [] : vlansOf(tap)).find((one) => one !== 1);
-  return vlan === undefined || parsePort(port).vlan !== null ? port : portText({ bridge: port, vlan });
+  return vlan === undefined || parsePort(port).vlan !== null ? port : portText({ ...parsePort(port), vlan });
 }
 
 /** Of what libvirt does for a NIC on the host, Falcon's taps have only one untagged VLAN. */

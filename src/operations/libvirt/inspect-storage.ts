@@ -29,7 +29,7 @@ export interface PlannedDisk {
   /** Its file, device or network source. */
   readonly label: string;
   readonly sizeMiB: number;
-  /** The domain's QEMU mirrors it, or it is read after the shutdown. */
+  /** The domain's QEMU mirrors it, or it is a file that is read after the shutdown. */
   readonly from: DomainDisk | DiskFile;
 }
 
@@ -42,20 +42,21 @@ export interface Storage {
 /** Removes from `xml` what is not copied. */
 export async function inspectStorage(domain: Domain, xml: DomainXml, findings: Findings): Promise<Storage> {
   const name = quoted(xml.find('name')?.textContent ?? '');
-  const nodeOf = findings.reboots ? null : await runningDisks(domain);
+  const nodeOf = (await domain.state()) === 'off' ? null : await runningDisks(domain);
   const disks: PlannedDisk[] = [];
   for (const disk of xml.disks) {
     const [target, path] = [targetOf(disk), await pathOf(domain, disk)];
     const label = path ?? sourceOf(disk);
-    const from = nodeOf === null ? fileOf(disk, path) : nodeOf(target);
+    const mirrored = findings.reboots && findings.accepts(target) ? undefined : nodeOf?.(disk);
+    const from = (findings.reboots ? fileOf(disk, path) : undefined) ?? mirrored;
     if (from === undefined) {
-      if (nodeOf !== null)
+      if (!findings.reboots)
         findings.obstacles.push({ what: `QEMU does not list ${nameOf(disk)}`, remedy: byReboot });
       else
         findings.loss(
           target,
           `${nameOf(disk)} and its data, as ${label} is no plain image on this host`,
-          'move it to a file with virsh blockcopy',
+          'start the domain, so that its QEMU can copy the disk',
         );
       remove(disk);
       continue;
@@ -87,12 +88,13 @@ export async function inspectStorage(domain: Domain, xml: DomainXml, findings: F
 }
 
 /** By target, since a disk that the plan moves to another bus has another alias there. */
-async function runningDisks(domain: Domain): Promise<(target: string) => DomainDisk | undefined> {
+async function runningDisks(domain: Domain): Promise<(disk: Element) => DomainDisk | undefined> {
   const live = new DomainXml(await domain.xml('live'));
   const nodeOf = await findDisks(domain);
-  return (target) => {
-    const drive = live.drive(target);
-    return drive && nodeOf(aliasOf(drive));
+  return (disk) => {
+    const drive = live.drive(targetOf(disk));
+    // The definition for the next boot may have another disk at that target.
+    return drive !== undefined && sourceOf(drive) === sourceOf(disk) ? nodeOf(aliasOf(drive)) : undefined;
   };
 }
 

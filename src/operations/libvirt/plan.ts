@@ -8,6 +8,7 @@ import { binaryOf } from '../../adapters/qemu/guest-files.js';
 import { machineTypesOf, whyNoMachine } from '../../adapters/qemu/machine-probe.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
+import { qxlBytesOf } from '../../lib/domain.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
@@ -66,8 +67,8 @@ export async function planProtection(
   const [live, next] = [new DomainXml(await domain.xml('live')), new DomainXml(await domain.xml('next'))];
   const xml = reboots ? next : live;
   compareDefinitions(xml, reboots ? live : next, findings);
-  const binary = binaryOf(choices.vm, true);
-  fitDomain(xml, machineTypesOf(binary), findings);
+  const machineType = xml.find('os', 'type')?.getAttribute('machine') ?? '';
+  fitDomain(xml, machineTypesOf(binaryOf({ ...choices.vm, domain: { machineType } }, true)), findings);
   const storage = await inspectStorage(domain, xml, findings);
   inspectNics(xml, obstacles);
   const hosts = await inspectHosts(xml, choices.cluster, obstacles, output);
@@ -105,7 +106,9 @@ export async function planProtection(
     flash: inspectFlash(domain.libvirt, line, source, findings),
     tpmFile: reboots && source.tpm !== null ? inspectTpm(domain.libvirt, info.uuid, findings) : null,
   };
-  return obstacles.length > 0 ? plan : tryOut(plan, binary, findings);
+  return obstacles.length > 0
+    ? plan
+    : tryOut(plan, binaryOf({ ...choices.vm, domain: plan.machine }, true), findings);
 }
 
 /** Returns whether it has a QEMU. */
@@ -182,6 +185,10 @@ async function tryOut(
   }
 }
 
+const qxlCost =
+  'display: QXL. After the guest has drawn, a checkpoint pauses it to render and compare the whole screen. ' +
+  'A resync sends all video memory in use while the guest is paused';
+
 export function describePlan({
   source,
   machine,
@@ -200,6 +207,7 @@ export function describePlan({
     ),
     ...(flash?.variables == null ? [] : ['copy: the firmware and its UEFI variables']),
     ...(source.tpm === null || (reboots && tpmFile === null) ? [] : ['copy: the TPM and its keys']),
+    ...(qxlBytesOf(machine) === 0 ? [] : [qxlCost]),
     ...spec.bridges.map((port, index) => `network: ${source.nics[index]?.mac} on ${port}`),
   ].map(oneLine);
 }

@@ -9,6 +9,7 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { removeMirrors } from '../../adapters/libvirt/mirrors.js';
 import { placeholderXml, readPlaceholder } from '../../adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
@@ -17,28 +18,29 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
+import { Scratch } from '../../import/scratch.js';
 import { assert } from '../../lib/assert.js';
-import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { renameAside } from '../../lib/rename-aside.js';
-import { waitUntil } from '../../lib/time.js';
 import { refuseUsed, withoutLinks } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { makeVm } from '../create/new-vm.js';
 import type { VmPlan } from '../create/new-vm.js';
+import { scratchPlace } from '../create/storage.js';
 import { knownVms, rememberVm, resolveVm } from '../known-vms.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
 import { startCluster } from '../lifecycle/start.js';
 import type { Output } from '../output.js';
 import { estimateCost } from './cost.js';
-import { Findings } from './findings.js';
-import { lockDomain, readHandover, refuseObstacles, removeHandover, writeHandover } from './handover.js';
+import { Findings, refuseObstacles } from './findings.js';
+import { lockDomain, readHandover, removeHandover, writeHandover } from './handover.js';
 import { moveIn, takeBack } from './move-in.js';
 import { describePlan, planProtection } from './plan.js';
 import type { ProtectPlan, ProtectChoices } from './plan.js';
 import { readFiles } from './read-files.js';
+import { shutDownWithDisks } from './shut-down.js';
 
 export interface ProtectParams extends Omit<ProtectChoices, 'cluster'> {
   readonly domain: string;
@@ -201,23 +203,15 @@ async function copyLive(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
 }
 
 async function copyAfterShutdown(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
-  const { domain, info, interrupt, output } = job;
+  const { domain, directory } = job;
   // First, so that nobody starts it between the shutdown and the copy.
   await domain.libvirt.define(await blockingDefinition(job, plan));
-  if ((await domain.state()) !== 'off') {
-    output.say(`shutting ${info.name} down`);
-    await domain.run('shutdown');
+  const scratch = new Scratch(scratchPlace(directory, plan.spec));
+  try {
+    return await makeWaiting(job, { ...plan, disks: await shutDownWithDisks(job, plan.disks, scratch) });
+  } finally {
+    scratch.remove();
   }
-  const isOff = async (): Promise<boolean> => {
-    interrupt.check();
-    return (await domain.state()) === 'off';
-  };
-  if (!(await waitUntil(isOff, { timeoutMs: bounds.guestShutdownMs, everyMs: bounds.pollMs })))
-    throw new FalconError(
-      'MIGRATION_FAILED',
-      `${info.name} does not shut down; do that in the guest, and try again`,
-    );
-  return makeWaiting(job, plan);
 }
 
 async function makeWaiting({ directory, output }: Job, plan: ProtectPlan): Promise<OpenCluster> {
@@ -261,8 +255,8 @@ async function withdraw(job: Job): Promise<void> {
   if (cluster === null && placeholder !== null && existsSync(directory) && readdirSync(directory).length > 0)
     job.output.say(`an incomplete copy is left in ${renameAside(directory, `${directory}.interrupted`)}`);
   if (placeholder?.original != null) await domain.libvirt.define(placeholder.original);
-  if (cluster === null) return;
   const state = await domain.state();
+  if (cluster === null) return state === 'off' ? undefined : removeMirrors(domain);
   if (qemuVmOf(cluster.config).domain !== undefined && state !== 'off') await takeBack(domain);
   const quiet = { out: (): void => undefined, say: (): void => undefined };
   await destroyVm(directory, { without: [], confirm: () => Promise.resolve() }, quiet);

@@ -47,11 +47,11 @@ import { openWhereItIs } from '../moved.js';
 import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
+import { refuseObstacles } from './findings.js';
 import {
   approveRelease,
   lockDomain,
   readHandover,
-  refuseObstacles,
   removeApproval,
   removeHandover,
   replicaPlace,

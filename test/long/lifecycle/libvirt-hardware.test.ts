@@ -18,12 +18,21 @@ import { whyNoNamespaces } from '../../support/network.js';
 const timeout = 1_200_000;
 const skip = whyNoNamespaces() ?? false;
 const patience = { timeoutMs: 60_000, everyMs: 500 };
-t.setTimeout(3 * timeout);
+t.setTimeout(4 * timeout);
 
 const disk = (path: string, dev: string, bus: string, more = ''): string =>
   `<disk type='file'><source file='${path}'/><target dev='${dev}' bus='${bus}'/>${more}</disk>`;
 const nic = (model: string, more = ''): string =>
   `<interface type='bridge'><source bridge='br0'/><model type='${model}'/>${more}</interface>`;
+
+async function networkDisk(t: Test, rig: HardwareDomain, dev: string): Promise<string> {
+  const socket = join(rig.host.images, 'nbd');
+  const server = spawn('qemu-nbd', ['--persistent', '-f', 'raw', '--socket', socket, rig.image('remote')]);
+  t.teardown(() => void server.kill());
+  await waitUntil(() => existsSync(socket), patience);
+  chmodSync(socket, 0o666);
+  return `<disk type='network'><source protocol='nbd'><host transport='unix' socket='${socket}'/></source><target dev='${dev}'/></disk>`;
+}
 
 /** Each loop counts its rounds in /tmp/rounds, and ends at the first wrong result. Each vCPU sends on a queue of its own. */
 const load = `mkdir /tmp/rounds; cd /tmp
@@ -142,16 +151,11 @@ void t.test(
   async (t) => {
     const rig = await HardwareDomain.prepare(t);
     const { images, libvirt } = rig.host;
-    const socket = join(images, 'nbd');
-    const server = spawn('qemu-nbd', ['--persistent', '-f', 'raw', '--socket', socket, rig.image('remote')]);
-    t.teardown(() => void server.kill());
-    await waitUntil(() => existsSync(socket), patience);
-    chmodSync(socket, 0o666);
     rig.image('volume');
     await libvirt.run(['pool-create-as', 'images', 'dir', '--target', images]);
     await rig.start(`<vcpu>2</vcpu><os><type machine='q35'>hvm</type>${rig.kernel}</os><features><acpi/><apic/></features><devices>
     <disk type='volume'><source pool='images' volume='volume'/><target dev='vda'/><blockio logical_block_size='4096' physical_block_size='4096'/></disk>
-    <disk type='network'><source protocol='nbd'><host transport='unix' socket='${socket}'/></source><target dev='vdb'/></disk>
+    ${await networkDisk(t, rig, 'vdb')}
     <controller type='scsi' model='virtio-scsi'/>${disk(rig.image('scsi'), 'sda', 'scsi', '<serial>0b1c2d3e-4f50-6172-8394-a5b6c7d8e9f0</serial>')}
     ${nic('virtio', "<driver queues='2'/><mtu size='1500'/>")}
     ${nic('virtio', "<driver rx_queue_size='512'><host tso6='off'/><guest ufo='off'/></driver><rom enabled='no'/>")}
@@ -183,4 +187,22 @@ void t.test('q35 with rtl8139, UHCI and EHCI behind a bridge', { skip, timeout }
   t.same(await rig.inventory(), original, 'the inventory after protect --reboot');
   await rig.unprotect();
   t.same(await rig.inventory(), original, 'it goes back while it runs');
+});
+
+void t.test('QXL moves live, and --reboot mirrors a network disk', { skip, timeout }, async (t) => {
+  const rig = await HardwareDomain.prepare(t);
+  await rig.start(`<os><type machine='q35'>hvm</type>${rig.kernel}</os><features><acpi/><apic/></features><devices>
+    ${await networkDisk(t, rig, 'vda')}${nic('virtio')}<serial type='pty'/>
+    <graphics type='spice'><listen type='none'/></graphics><video><model type='qxl'/></video></devices>`);
+  const original = await rig.inventory();
+  await rig.shell('echo last words | dd of=/dev/vda bs=512 seek=1000 conv=sync,fsync');
+  await rig.protect('--reboot');
+  await rig.awaitBoot();
+  t.equal(await rig.shell('dd if=/dev/vda bs=512 skip=1000 count=1 status=none | head -c 10'), 'last words');
+  t.equal(await rig.shell('tail -c 20 /dev/vda | grep -c remote'), '1');
+  await rig.unprotect();
+
+  t.match(await rig.protect('--check'), /QXL/, 'the check names its cost');
+  t.same(await protectUnderLoad(t, rig, 'fb0 ping1 vda'), original);
+  t.match(await rig.shell('cat /sys/class/graphics/fb0/name'), /qxl/);
 });

@@ -12,7 +12,7 @@ const options = { skip: whyNoNamespaces() ?? false, timeout };
 t.setTimeout(2 * timeout);
 
 void t.test('a reboot replaces only the obstacle, and the domain gets it back', options, async (t) => {
-  const shop = await Shop.start(t, '--graphics', 'none', '--video', 'qxl');
+  const shop = await Shop.start(t, '--graphics', 'none', '--video', 'vmvga');
   const { domain, host } = shop;
   const extra = join(host.images, 'extra.raw');
   writeFileSync(extra, Buffer.alloc(1 << 20));
@@ -20,7 +20,7 @@ void t.test('a reboot replaces only the obstacle, and the domain gets it back', 
   await shop.remember('under libvirt');
   t.match(await shop.protect(), {
     status: 8,
-    out: /usb bus of <disk> sdb.*\n<model type='qxl'> of <video>.*: use --reboot/,
+    out: /usb bus of <disk> sdb.*\n<model type='vmvga'> of <video>.*: use --reboot/,
     err: / 2 obstacles/,
   });
   t.match(await shop.protect(['--reboot']), { status: 8, out: /would lose <disk> sdb.*--drop sdb/ });
@@ -28,7 +28,7 @@ void t.test('a reboot replaces only the obstacle, and the domain gets it back', 
   const { out: plan } = await shop.protect(['--reboot', '--drop', 'sdb', '--check']);
   const ran = await shop.protect(['--reboot', '--drop', 'sdb']);
   t.match(ran, { status: 0, out: /stale: \S*shop.qcow2\n[^]*^PROTECTED/m });
-  t.match(plan, /^changed: .*qxl.* becomes VGA[^]*^dropped: <disk> sdb/m);
+  t.match(plan, /^changed: .*vmvga.* becomes VGA[^]*^dropped: <disk> sdb/m);
   t.ok(
     ran.out.startsWith(plan.replace(/shop can be protected.*\n/, '')),
     'the check has printed the same plan',
@@ -41,7 +41,7 @@ void t.test('a reboot replaces only the obstacle, and the domain gets it back', 
   t.match(await shop.unprotect(['--reboot']), { status: 0, out: /shop boots under libvirt/ });
   await shop.reconnect();
   t.equal(await shop.recall(), 'under Falcon');
-  t.match(await domain.xml('live'), "type='qxl'");
+  t.match(await domain.xml('live'), "type='vmvga'");
 });
 
 void t.test(
