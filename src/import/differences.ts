@@ -1,11 +1,20 @@
 /** How the imported VM differs from its source. Every step adds to one list, which the operator sees at the end. */
 import { oneLine } from '../lib/one-line.js';
 
-const kinds = ['read', 'changed', 'dropped', 'warning'] as const;
+const kinds = ['read', 'assumed', 'changed', 'dropped', 'warning'] as const;
+
+/** A device that may hold data or keys, and that the VM does not have. */
+export interface Loss {
+  /** For `--drop`. */
+  readonly name: string;
+  readonly what: string;
+}
 
 export class Differences {
+  readonly losses: Loss[] = [];
   private readonly found: Record<(typeof kinds)[number], Map<string, number>> = {
     read: new Map(),
+    assumed: new Map(),
     changed: new Map(),
     dropped: new Map(),
     warning: new Map(),
@@ -14,6 +23,17 @@ export class Differences {
   /** Its content goes into the VM. A domain or an image may have named it, and not the operator. */
   read(file: string): void {
     this.found.read.set(file, 1);
+  }
+
+  /** The source does not say it, and the old hypervisor may have decided otherwise. */
+  assumed(what: string): void {
+    this.add('assumed', what);
+  }
+
+  /** As `dropped`, and the operator is asked first. */
+  lost(name: string, what: string): void {
+    this.losses.push({ name, what });
+    this.dropped(what);
   }
 
   /** The VM has something else in its place. */

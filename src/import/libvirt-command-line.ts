@@ -18,6 +18,7 @@ export interface CommandLine extends Pick<DomainMachine, 'machineType' | 'device
 const origins: Readonly<Record<string, string>> = {
   ...{ machine: '<features>', globals: '<features>', cpu: '<cpu>', topology: '<vcpu>', rtc: '<clock>' },
   ...{ bios: '<loader>', acpitable: '<acpi>', fw_cfg: '<sysinfo>', numa: '<numa>', m: '<maxMemory>' },
+  ...{ hyperv: '<hyperv>', smbios: '<sysinfo>' },
 };
 
 /** They concern the host, or are read from the XML. */
@@ -51,10 +52,10 @@ function without(settings: Settings, ...names: readonly string[]): Settings {
   return Object.fromEntries(Object.entries(settings).filter(([name]) => !names.includes(name)));
 }
 
-type Entry = [name: string, value: string];
+export type Entry = [name: string, value: string];
 
 /** `a,b=1,c=2` has the head `a`. Two commas stand for one. */
-function parseOption(text: string): { readonly head: string; readonly entries: Entry[] } {
+export function parseOption(text: string): { readonly head: string; readonly entries: Entry[] } {
   const parts = (text.match(/(?:,,|[^,])+/g) ?? ['']).map((part) => part.replaceAll(',,', ','));
   const head = parts[0]!.includes('=') ? '' : parts.shift()!;
   return { head, entries: parts.map((part) => /^([^=]*)=?(.*)$/s.exec(part)!.slice(1) as Entry) };
@@ -91,9 +92,11 @@ class Reader {
   readonly flash: string[] = [];
   readonly unsupported: string[] = [];
   private readonly originOf: OriginOf;
+  private readonly places: Readonly<Record<string, string>>;
 
-  constructor(originOf: OriginOf) {
+  constructor(originOf: OriginOf, places: Readonly<Record<string, string>>) {
     this.originOf = originOf;
+    this.places = places;
   }
 
   take(option: string, value: string): void {
@@ -147,7 +150,7 @@ class Reader {
   }
 
   private add(section: Section, settings: Settings): void {
-    const kept = this.keep(settings, origins[section]!, (one) => sectionObjections(section, one));
+    const kept = this.keep(settings, this.placeOf(section), (one) => sectionObjections(section, one));
     this.sections[section] = { ...this.sections[section], ...kept };
   }
 
@@ -156,20 +159,26 @@ class Reader {
       ([name, value]) => objectionsTo({ [name]: value }).length > 0,
     );
     for (const [name, value] of refused)
-      this.unsupported.push(`${name}=${value} of ${name.startsWith('hv-') ? '<hyperv>' : origin}`);
+      this.unsupported.push(
+        `${name}=${value} of ${name.startsWith('hv-') ? this.placeOf('hyperv') : origin}`,
+      );
     return without(settings, ...refused.map(([name]) => name));
   }
 
   private refuse(option: string, value: string): void {
     const text = `QEMU's option -${option} ${value}`.trim();
-    this.unsupported.push(Object.hasOwn(origins, option) ? `${origins[option]} (${text})` : text);
+    this.unsupported.push(Object.hasOwn(this.places, option) ? `${this.places[option]} (${text})` : text);
+  }
+
+  private placeOf(part: string): string {
+    return this.places[part] ?? part;
   }
 
   /** OEM strings all have the same name. */
   private addSmbios(entries: readonly Entry[]): void {
     const strings = entries.filter(([name]) => name === 'value').map(([, value]) => ({ type: '11', value }));
     for (const table of strings.length > 0 ? strings : [Object.fromEntries(entries)]) {
-      const kept = this.keep(table, '<sysinfo>', smbiosObjections);
+      const kept = this.keep(table, this.placeOf('smbios'), smbiosObjections);
       if ('type' in kept) this.smbios.push(kept);
     }
   }
@@ -196,15 +205,31 @@ class Reader {
   }
 }
 
-export function readCommandLine(line: string, originOf: OriginOf = () => null): CommandLine {
+/** The options of a command line, without their hyphens. One without a value has the empty one. */
+export function optionsOfLine(line: string): Entry[] {
   const words = splitWords(line);
-  const reader = new Reader(originOf);
+  const options: Entry[] = [];
   for (let at = words.findIndex((word) => word.startsWith('-')); at >= 0 && at < words.length; at++) {
     const option = words[at]!.replace(/^--?/, '');
     // Only a kernel's command line may itself begin with a hyphen.
     const hasValue = option === 'append' || words[at + 1]?.startsWith('-') === false;
-    reader.take(option, hasValue ? (words[++at] ?? '') : '');
+    options.push([option, hasValue ? (words[++at] ?? '') : '']);
   }
+  return options;
+}
+
+export function readCommandLine(line: string, originOf: OriginOf = () => null): CommandLine {
+  return readOptions(optionsOfLine(line), originOf, origins);
+}
+
+/** `options`: in libvirt's spelling. `places`: what to call the sections and options in `unsupported`. */
+export function readOptions(
+  options: readonly Entry[],
+  originOf: OriginOf,
+  places: Readonly<Record<string, string>>,
+): CommandLine {
+  const reader = new Reader(originOf, places);
+  for (const [option, value] of options) reader.take(option, value);
   const { accelerator, machineType, cpuModel, sections, devices, smbios, flash, secureBoot, unsupported } =
     reader;
   return { accelerator, machineType, cpuModel, ...sections, devices, smbios, flash, secureBoot, unsupported };

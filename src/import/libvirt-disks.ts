@@ -73,7 +73,7 @@ export function readStorage(
 function dropDisk({ target }: Drive, reason: string, boots: boolean, differences: Differences): void {
   const remedy = `copy it to a file and pass --disk-file ${quoted(`${target}=FILE`)}`;
   if (boots) refuse(`the boot disk ${target} ${reason}; ${remedy}`);
-  differences.dropped(`disk ${target} and its data: it ${reason}; to keep it, ${remedy}`);
+  differences.lost(target, `disk ${target} and its data: it ${reason}; to keep it, ${remedy}`);
 }
 
 function readDrive(element: XmlElement, position: number): Drive {

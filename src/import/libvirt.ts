@@ -44,7 +44,11 @@ export function readDomain(domain: XmlElement, overrides: DiskOverrides, differe
   };
   readFeatures(domain);
   if (vm.secureBoot) domain.child('features')?.ignore('smm');
-  for (const what of domain.unread()) differences.dropped(what);
+  for (const what of domain.unread()) {
+    const device = /^<(hostdev|filesystem|memory)[ >]/.exec(what)?.[1];
+    if (device === undefined) differences.dropped(what);
+    else differences.lost(device, what);
+  }
   return vm;
 }
 
@@ -79,7 +83,8 @@ function readFirmware(
     (feature) => feature.attribute('name') === 'secure-boot' && feature.attribute('enabled') === 'yes',
   );
   if (chosen === 'efi' && os?.child('nvram') === null)
-    differences.dropped(
+    differences.lost(
+      'nvram',
       `UEFI variables${secure ? '' : ', and Secure Boot if it is on'}: only the XML of the running domain names them`,
     );
   const secureBoot = secure || loader?.attribute('secure') === 'yes';
@@ -95,7 +100,10 @@ function readTpm(devices: XmlElement, file: string | null, differences: Differen
     return {
       state: file === null ? null : { path: resolve(file), label: file, format: 'raw', companions: [] },
     };
-  differences.dropped('the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key');
+  differences.lost(
+    'tpm',
+    'the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key',
+  );
   return null;
 }
 
@@ -105,7 +113,7 @@ function readNvram(os: XmlElement | null, differences: Differences): SourceVm['u
   const source = nvram.child('source');
   const path = source === null ? nvram.text : (source.attribute('file') ?? source.attribute('dev') ?? '');
   if (path === '') {
-    if (source !== null) differences.dropped('UEFI variables: they are not in a file');
+    if (source !== null) differences.lost('nvram', 'UEFI variables: they are not in a file');
     return null;
   }
   const format = imageFormats.find((one) => one === nvram.attribute('format')) ?? 'raw';

@@ -47,8 +47,13 @@ export async function readOvf(descriptor: NamedFile, context: ImportContext): Pr
   if (disks.length === 0) refuse(`${descriptor.label} describes no disk`);
 
   const known: readonly string[] = Object.values(resources).flat();
-  for (const item of items.filter((one) => !known.includes(field(one, 'ResourceType'))))
-    differences.dropped(field(item, 'ElementName') || field(item, 'Caption') || field(item, 'Description'));
+  for (const item of items.filter((one) => !known.includes(field(one, 'ResourceType')))) {
+    const what = field(item, 'ElementName') || field(item, 'Caption') || field(item, 'Description');
+    const subtype = field(item, 'ResourceSubType');
+    if (/vtpm$/i.test(subtype)) differences.lost('tpm', what);
+    else if (/pcipassthrough$/i.test(subtype)) differences.lost('hostdev', what);
+    else differences.dropped(what);
+  }
   const cdroms = ofKind('cdrom').map((item, index) => ({
     name: `cdrom${index}`,
     bus: 'sata',

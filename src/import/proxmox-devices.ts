@@ -20,6 +20,8 @@ function at(bus: number, slot: number): Settings {
 
 export class ProxmoxDevices {
   readonly all: Settings[] = [];
+  /** The type of a display adapter that `all` has as VGA. */
+  replacedDisplay: string | null = null;
   private readonly isQ35: boolean;
   private readonly scsi: string;
   private readonly differences: Differences;
@@ -29,7 +31,7 @@ export class ProxmoxDevices {
     this.scsi = config.get('scsihw').main() ?? 'lsi';
     this.differences = differences;
     this.all.push(...(isQ35 ? q35Board() : i440fxBoard(this.scsi === 'virtio-scsi-single')));
-    this.addDisplay(config.get('vga').main('type') ?? 'std', config.get('tablet').main());
+    this.addDisplay(config.get('vga'), config.get('tablet').main());
     this.addSmallDevices(config);
   }
 
@@ -101,13 +103,13 @@ export class ProxmoxDevices {
     return id;
   }
 
-  private addDisplay(type: string, tablet: string | undefined): void {
+  private addDisplay(vga: Properties, tablet: string | undefined): void {
+    const type = vga.main('type') ?? 'std';
     const isSerial = type.startsWith('serial');
     if (isOn(tablet, !isSerial)) this.all.push({ driver: 'usb-tablet', bus: 'usb.0', port: '1' });
     if (isSerial || type === 'none') return;
     const driver = type === 'cirrus' ? 'cirrus-vga' : type === 'virtio' ? 'virtio-vga' : 'VGA';
-    if (driver === 'VGA' && type !== 'std')
-      this.differences.changed(`the ${type} display adapter becomes VGA`);
+    if (driver === 'VGA' && type !== 'std') this.replacedDisplay = type;
     this.all.push({ driver, ...(this.isQ35 ? { bus: 'pcie.0', addr: '0x1' } : at(0, 2)) });
   }
 
@@ -119,7 +121,8 @@ export class ProxmoxDevices {
         { driver: 'virtserialport', name: 'org.qemu.guest_agent.0' },
       );
     for (const port of config.numbered('serial')) {
-      if (port.main() !== 'socket') this.differences.dropped(`the host's ${port.main()} behind ${port.key}`);
+      if (port.main() !== 'socket')
+        this.differences.lost(port.key, `the host's ${port.main()} behind ${port.key}`);
       this.all.push({ driver: 'isa-serial' });
     }
     if (config.get('rng0').main('source') !== undefined)
@@ -145,7 +148,7 @@ function i440fxBoard(hasScsiBridge: boolean): Settings[] {
 }
 
 /** The four empty root ports make `pci.0` bus 6, which Linux puts into the name of a NIC. */
-function q35Board(): Settings[] {
+export function q35Board(): Settings[] {
   const root = (addr: string): Settings => ({ bus: 'pcie.0', addr, multifunction: true });
   const usb = (id: string, slot: string, set: number): Settings[] => [
     { driver: `ich9-usb-ehci${set + 1}`, id, ...root(`${slot}.7`) },

@@ -1,14 +1,17 @@
 /** Reads a Proxmox VE VM with that product's own defaults. Whatever is not taken or knowingly ignored is listed as dropped. */
 import { bounds } from '../lib/bounds.js';
-import { portText } from '../lib/bridge-port.js';
-import { ownMachineType } from '../lib/domain.js';
+import { parseVlans, portText, vlanMax } from '../lib/bridge-port.js';
+import type { Bridge, BridgePort } from '../lib/bridge-port.js';
+import { isNic, qxlBytesOf } from '../lib/domain.js';
 import type { DomainMachine, Settings } from '../lib/domain.js';
 import { tpmDisk } from '../lib/tpm-state.js';
 import { normalizeMac } from '../lib/typed-values.js';
 import type { Differences } from './differences.js';
+import type { CommandLine } from './libvirt-command-line.js';
 import { isOn } from './proxmox-config.js';
 import type { Properties, ProxmoxConfig } from './proxmox-config.js';
-import { ProxmoxDevices } from './proxmox-devices.js';
+import { ProxmoxDevices, q35Board } from './proxmox-devices.js';
+import { assumeDerived, derivedFrom, devicesFrom, windowsVersionOf } from './proxmox-machine.js';
 import { refuse } from './refusal.js';
 import { vmOfImages } from './source-vm.js';
 import type { DiskFile, SourceDisk, SourceVm } from './source-vm.js';
@@ -28,7 +31,15 @@ export interface ProxmoxVm {
 /** The file of a volume like `local:100/vm-100-disk-0.qcow2`; null: it is not on this host. */
 export type FindVolume = (key: string, volume: string, format: string | undefined) => DiskFile | null;
 
-interface Reading {
+/** What is known beside the configuration. */
+export interface Surroundings {
+  /** From `qm showcmd`. */
+  readonly line?: CommandLine | null;
+  /** Of the VM's hosts. */
+  readonly bridges?: readonly Bridge[];
+}
+
+interface Reading extends Required<Surroundings> {
   readonly config: ProxmoxConfig;
   readonly devices: ProxmoxDevices;
   readonly find: FindVolume;
@@ -38,6 +49,8 @@ interface Reading {
 /** Bookkeeping, and what is already on the cloud-init drive. */
 const ignoredKeys =
   /^(description|digest|meta|tags|parent|protection|onboot|startup|kvm|ci\w+|ipconfig\d+|sshkeys|nameserver|searchdomain)$/;
+/** They may hold the VM's data. */
+const hostDevices = /^(hostpci|usb|virtiofs|parallel)\d+$|^(ivshmem|args)$/;
 const hostSide = ['size', 'cache', 'aio', 'discard', 'iothread', 'backup', 'replicate', 'detect_zeroes'];
 const nicModels =
   'virtio e1000 e1000e rtl8139 vmxnet3 pcnet ne2k_pci ne2k_isa i82551 i82557b i82559er e1000-82540em e1000-82544gc e1000-82545em'.split(
@@ -46,7 +59,12 @@ const nicModels =
 const firmwareDirectory = '/usr/share/pve-edk2-firmware';
 
 /** Errors: IMAGE_UNUSABLE. */
-export function readProxmox(config: ProxmoxConfig, find: FindVolume, differences: Differences): ProxmoxVm {
+export function readProxmox(
+  config: ProxmoxConfig,
+  find: FindVolume,
+  differences: Differences,
+  { line = null, bridges = [] }: Surroundings = {},
+): ProxmoxVm {
   const value = (key: string, name?: string): string | undefined => config.get(key).main(name);
   const count = (key: string, fallback: number, name?: string): number =>
     wholeNumber(value(key, name) ?? String(fallback), key);
@@ -55,13 +73,15 @@ export function readProxmox(config: ProxmoxConfig, find: FindVolume, differences
     refuse(`the VM is for ${value('arch')}, and Falcon runs x86 guests only`);
   if (config.has('vmstate') || config.has('lock'))
     refuse('the VM is hibernated or locked; shut it down first');
-  const machineType = readMachineType(value('machine', 'type') ?? 'pc', differences);
-  const isQ35 = machineType.includes('q35');
-  const reading = { config, find, differences, devices: new ProxmoxDevices(config, isQ35, differences) };
-  const isWindows = value('ostype')?.startsWith('w') === true;
-  if (isWindows) differences.dropped("Hyper-V's enlightenments");
+  const isQ35 = (value('machine', 'type') ?? 'pc').includes('q35');
+  const devices = new ProxmoxDevices(config, isQ35, differences);
+  const reading = { config, find, differences, devices, line, bridges };
+  const cpuModel = readCpu(value('cpu', 'cputype') ?? 'kvm64', differences);
+  const derived =
+    line === null ? assumeDerived(config, differences) : derivedFrom(line, cpuModel !== null, differences);
+  if (line !== null) ignoreDerived(config, cpuModel !== null);
   if (isOn(value('numa'))) differences.dropped('numa');
-  const rtc = isOn(value('localtime'), isWindows) ? 'localtime' : 'utc';
+  const rtc = isOn(value('localtime'), windowsVersionOf(config) > 0) ? 'localtime' : 'utc';
   const topology = { sockets: count('sockets', 1), cores: count('cores', 1) };
   const { media, ...drives } = readDrives(reading);
   const { ports, ...nics } = readNics(reading);
@@ -70,32 +90,33 @@ export function readProxmox(config: ProxmoxConfig, find: FindVolume, differences
     ...{ ...vmOfImages([]), ...drives, ...nics, ...firmware, rtc, tpm: readTpm(reading) },
     memoryMiB: count('memory', 512, 'current'),
     cpus: count('vcpus', topology.sockets * topology.cores),
-    cpuModel: readCpu(value('cpu', 'cputype') ?? 'kvm64', differences),
+    cpuModel,
     uuid: config.get('smbios1').get('uuid') ?? null,
   };
   const machine = {
-    ...{
-      name: value('name') ?? 'vm',
-      machineType,
-      topology,
-      cpu: {},
-      globals: {},
-      devices: reading.devices.all,
-    },
-    machine: { usb: 'off', hpet: isWindows ? 'off' : 'on', acpi: isOn(value('acpi'), true) ? 'on' : 'off' },
-    rtc: { base: rtc, ...(isWindows && { driftfix: 'slew' }) },
-    smbios: readSmbios(config.get('smbios1')),
+    ...{ name: value('name') ?? 'vm', ...derived, topology },
+    devices: line === null ? devices.all : devicesFrom(line, devices.all, isQ35 ? q35Board() : []),
+    smbios: line?.smbios ?? readSmbios(config.get('smbios1')),
   };
-  for (const what of config.unread(ignoredKeys)) differences.dropped(what);
+  if (devices.replacedDisplay !== null && qxlBytesOf(machine) === 0)
+    differences.changed(`the ${devices.replacedDisplay} display adapter becomes VGA`);
+  for (const what of config.unread(ignoredKeys)) {
+    if (hostDevices.test(what)) differences.lost(what, what);
+    else differences.dropped(what);
+  }
   for (const name of config.sections.filter((one) => !one.startsWith('special:')))
     differences.dropped(name === 'PENDING' ? 'the pending changes' : `the snapshot ${name}`);
   return { source, machine, media, ports, hasSmallFlash };
 }
 
-function readMachineType(given: string, differences: Differences): string {
-  const type = /^pc-(q35|i440fx)-[4-7]\.[0-2](?=$|\+)/.exec(given)?.[0] ?? ownMachineType(given);
-  if (!['pc', 'q35', type].includes(given)) differences.changed(`machine type ${given} becomes ${type}`);
-  return type;
+/** The command line has what these properties cause, and its reader reports what is not kept. */
+function ignoreDerived(config: ProxmoxConfig, hasModel: boolean): void {
+  config.get('machine').ignore('enable-s3', 'enable-s4');
+  config.get('cpu').ignore('hidden', 'hv-vendor-id', ...(hasModel ? ['flags'] : []));
+  config.get('vga').ignore('memory');
+  config.get('rng0').ignore('max_bytes', 'period');
+  for (const key of ['acpi', 'tdf']) config.get(key).main();
+  readSmbios(config.get('smbios1'));
 }
 
 function readCpu(type: string, differences: Differences): string | null {
@@ -165,11 +186,36 @@ function readDrives(reading: Reading): Pick<SourceVm, 'disks'> & Pick<ProxmoxVm,
   return { disks, media };
 }
 
-function readNics({
-  config,
-  devices,
-  differences,
-}: Reading): Pick<SourceVm, 'nics' | 'mtu'> & Pick<ProxmoxVm, 'ports'> {
+/** A virtio NIC has its bridge's MTU with `mtu=1`, and since Proxmox VE 9 also without a setting. */
+function mtuOf(nic: Properties, model: string, { line, bridges, differences }: Reading): number {
+  const given = wholeNumber(nic.get('mtu') ?? '0', `mtu of ${nic.key}`);
+  if (line !== null)
+    return Number(line.devices.find((one) => isNic(one) && one['id'] === nic.key)?.['host_mtu'] ?? 0);
+  if (given > 1 || model !== 'virtio') return given > 1 ? given : 0;
+  const ofBridge = bridges.find(({ name }) => name === nic.get('bridge'))?.mtu ?? null;
+  if (ofBridge === null) differences.assumed(`${nic.key}: its bridge has an MTU of 1500`);
+  else if (ofBridge !== 1500 && given === 0)
+    differences.assumed(`${nic.key} has its bridge's MTU of ${ofBridge}, as since Proxmox VE 9`);
+  return ofBridge === null || ofBridge === 1500 ? 0 : ofBridge;
+}
+
+/** On a VLAN-aware bridge, a NIC with neither a tag nor trunks carries all VLANs. Errors: IMAGE_UNUSABLE. */
+function portOf(nic: Properties, { bridges }: Reading): BridgePort | null {
+  const [bridge, tag, listed] = [nic.get('bridge'), nic.get('tag'), nic.get('trunks')];
+  if (bridge === undefined) return null;
+  const vlan = tag === undefined ? null : wholeNumber(tag, `tag of ${nic.key}`);
+  if (listed !== undefined)
+    return {
+      bridge,
+      vlan,
+      trunks: parseVlans(listed.split(';')) ?? refuse(`trunks of ${nic.key} must be like 10;30-39`),
+    };
+  const filters = bridges.some(({ name, kind }) => name === bridge && kind === 'vlan-aware');
+  return { bridge, vlan, ...(filters && vlan === null && { trunks: [[2, vlanMax]] }) };
+}
+
+function readNics(reading: Reading): Pick<SourceVm, 'nics' | 'mtu'> & Pick<ProxmoxVm, 'ports'> {
+  const { config, devices, differences } = reading;
   const nics = config.numbered('net').map((nic, nth) => {
     const given = nic.main('model') ?? nicModels.find((one) => nic.get(one) !== undefined) ?? '';
     const mac =
@@ -177,18 +223,10 @@ function readNics({
       refuse(`${nic.key} has no valid MAC address`);
     const model = /^(virtio|e1000e?|rtl8139)$/.test(given) ? given : 'e1000';
     if (model !== given) differences.changed(`${nic.key}: ${given} becomes ${model}`);
-    const mtu = wholeNumber(nic.get('mtu') ?? '0', `mtu of ${nic.key}`);
-    if (mtu === 1) differences.changed(`${nic.key}: the bridge's MTU becomes 1500`);
-    devices.addNic(nic, model, { mac, ...bootIndexOf(config, nic.key, 'n', nth) }, mtu > 1 ? mtu : 0);
-    const [bridge, tag] = [nic.get('bridge'), nic.get('tag')];
-    const vlan = tag === undefined ? null : wholeNumber(tag, `tag of ${nic.key}`);
-    return {
-      mac,
-      model,
-      pci: null,
-      mtu: mtu > 1 ? mtu : 1500,
-      port: bridge === undefined ? null : portText({ bridge, vlan }),
-    };
+    const mtu = mtuOf(nic, model, reading);
+    devices.addNic(nic, model, { mac, ...bootIndexOf(config, nic.key, 'n', nth) }, mtu);
+    const port = portOf(nic, reading);
+    return { mac, model, pci: null, mtu: mtu || 1500, port: port && portText(port) };
   });
   if (nics.length === 0 || nics.length > bounds.guestCardsMax)
     refuse(`the VM has ${nics.length} NICs, and needs 1 to ${bounds.guestCardsMax}`);

@@ -1,11 +1,21 @@
 /** Images and libvirt domains become the disks and the hardware of a new cluster. */
+import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { chmodSync, existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
 import { loadConfig } from '../../src/api/directory/cluster.js';
 import { mebibyte } from '../../src/lib/disks.js';
+import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { biosDisk, shell, uefiDisk } from '../support/disk-images.js';
 import { falcon } from '../support/live-cluster.js';
@@ -144,4 +154,47 @@ t.test('nothing is unpacked where others may write', async (t) => {
   const place = temporaryDirectory(t);
   chmodSync(place, 0o777);
   t.match(await importTo(join(place, 'c'), join(place, 'none')), { err: /NOT_PRIVATE/ });
+});
+
+t.test('--check lists the losses and makes nothing; a script is warned before the copy', async (t) => {
+  const place = temporaryDirectory(t);
+  const [directory, storage] = [join(place, 'c'), join(place, 'tank')];
+  writeFileSync(join(place, 'raw'), biosDisk(mebibyte));
+  writeFileSync(
+    join(place, 'vm.conf'),
+    `virtio0: ${place}/raw\nnet0: virtio=BC:24:11:00:00:01\nhostpci0: 01:00\n`,
+  );
+  const run = (...more: string[]): Promise<Ran> =>
+    importTo(directory, '--proxmox', join(place, 'vm.conf'), ...more);
+  t.match(await run('--check'), {
+    status: 8,
+    out: /^copy: disk disk0, 1 MiB[^]*would lose hostpci0.*--drop hostpci0/m,
+  });
+  t.match(await run('--check', '--drop', 'hostpci0'), { status: 0, out: /the VM can be imported/ });
+  t.match(await run('--storage', storage), { status: 2, err: /no directory/ });
+  t.same(readdirSync(place).sort(), ['raw', 'vm.conf']);
+
+  mkdirSync(storage);
+  t.match(await run('--storage', storage), { status: 0, err: /^warning: the VM would lose hostpci0/m });
+  t.match(readdirSync(storage, { recursive: true }).join(), /disk0\.raw/);
+  t.notOk(existsSync(join(directory, 'h1/disks/disk0.raw')));
+});
+
+t.test('on a terminal, a device is dropped only with consent', async (t) => {
+  const place = temporaryDirectory(t);
+  writeFileSync(join(place, 'raw'), biosDisk(mebibyte));
+  writeFileSync(
+    join(place, 'vm.conf'),
+    `virtio0: ${place}/raw\nnet0: virtio=BC:24:11:00:00:01\nvirtiofs0: a\n`,
+  );
+  const command = `${process.execPath} ${repositoryRoot}/dist/src/cli/main.js import c --accelerator tcg --proxmox vm.conf`;
+  const answer = (input: string): unknown =>
+    spawnSync('script', ['--return', '--command', command, '/dev/null'], {
+      cwd: place,
+      input,
+      encoding: 'utf8',
+    });
+  t.match(answer('no\n'), { stdout: /would lose virtiofs0[^]*nothing was imported[^]*falcon help [A-Z]/ });
+  t.notOk(existsSync(join(place, 'c')));
+  t.match(answer('drop\n'), { status: 0, stdout: /dropped: virtiofs0/ });
 });

@@ -2,9 +2,10 @@
 import t from 'tap';
 
 import { Differences } from '../../src/import/differences.js';
+import { readShowcmd } from '../../src/import/proxmox-command-line.js';
 import { ProxmoxConfig } from '../../src/import/proxmox-config.js';
 import { readProxmox } from '../../src/import/proxmox.js';
-import type { FindVolume, ProxmoxVm } from '../../src/import/proxmox.js';
+import type { FindVolume, ProxmoxVm, Surroundings } from '../../src/import/proxmox.js';
 import { deviceObjections } from '../../src/lib/domain.js';
 import { swtpmFileOf, tpmDiskOf } from '../../src/lib/tpm-state.js';
 
@@ -12,10 +13,10 @@ const least = 'virtio0: local:a\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr0,tag
 const find: FindVolume = (_key, path) =>
   path.startsWith('local:') ? { path, label: path, format: 'raw', companions: [] } : null;
 
-function read(text: string): ProxmoxVm & { readonly notes: string[] } {
+function read(text: string, surroundings: Surroundings = {}): ProxmoxVm & { readonly notes: string[] } {
   const differences = new Differences();
   return {
-    ...readProxmox(new ProxmoxConfig(text, '100.conf'), find, differences),
+    ...readProxmox(new ProxmoxConfig(text, '100.conf'), find, differences, surroundings),
     notes: differences.lines(),
   };
 }
@@ -42,9 +43,66 @@ void t.test('devices keep their addresses, and the rest is listed', async (t) =>
   t.same(machine.devices.flatMap(deviceObjections), []);
   const dropped = ['firewall=1 of net7', 'iops=5 of scsi2', 'hostpci0', 'unused0', 'the snapshot before'];
   t.same(
-    notes,
+    notes.filter((note) => !note.startsWith('assumed: ')),
     dropped.map((what) => `dropped: ${what}`),
   );
+});
+
+void t.test('from a file alone, what Proxmox VE derives is assumed and named', async (t) => {
+  const linux = read(`${least}machine: q35\nostype: l26`);
+  t.equal(linux.machine.globals['ICH9-LPC.acpi-pci-hotplug-with-bridge-support'], 'off');
+  t.match(linux.notes.join('\n'), /^assumed: bridges have no ACPI hotplug/m);
+  const windows = read(`${least}ostype: win10`);
+  t.match(windows.machine, {
+    machineType: 'pc-i440fx-5.1',
+    cpu: { 'hv-relaxed': 'on' },
+    machine: { hpet: 'off' },
+  });
+  t.match(windows.notes.join('\n'), /^assumed: the Hyper-V enlightenments/m);
+  t.equal(read(`${least}machine: pc-q35-9.2+pve1`).machine.machineType, 'pc-q35-9.2');
+});
+
+void t.test("a NIC keeps its trunks and its bridge's MTU", async (t) => {
+  const bridges = [{ name: 'vmbr1', kind: 'vlan-aware', mtu: 9000, hasUplink: true }] as const;
+  const nic = (n: number, more: string): string =>
+    `net${n}: virtio=BC:24:11:00:00:1${n},bridge=vmbr1${more}\n`;
+  const { ports, machine } = read(least + nic(1, ',tag=5,trunks=10;30-39') + nic(2, ',mtu=1'), { bridges });
+  t.same(ports, ['vmbr0:20', 'vmbr1:5:trunk=10+30-39', 'vmbr1:trunk=2-4094']);
+  t.match(
+    machine.devices.find(({ id }) => id === 'net2'),
+    { host_mtu: 9000 },
+  );
+});
+
+void t.test('qm showcmd decides, and all that is unknown in it is reported', async (t) => {
+  const line = readShowcmd(`/usr/bin/kvm \\
+    -id 100 -name 'shop,debug-threads=on' -no-shutdown -pidfile /run/100.pid -daemonize \\
+    -smp '1,sockets=1,cores=1,maxcpus=1' -nodefaults -cpu kvm64,enforce,+sep,hv_relaxed,hv_spinlocks=0x1fff -m 512 \\
+    -global 'PIIX4_PM.disable_s3=1' -global 'gadget.shiny=1' -device 'gadget,id=g0' -frobnicate \\
+    -device 'VGA,id=vga,bus=pci.0,addr=0x2' -drive 'file=/a,if=none,id=drive-virtio0' \\
+    -device 'virtio-blk-pci,drive=drive-virtio0,id=virtio0,bus=pci.0,addr=0xa,bootindex=100' \\
+    -netdev 'type=tap,id=net0,ifname=tap100i0' \\
+    -device 'virtio-net-pci,mac=BC:24:11:00:00:01,netdev=net0,bus=pci.0,addr=0x12,id=net0,rx_queue_size=1024,host_mtu=9000' \\
+    -machine 'smm=off,type=pc-i440fx-8.1+pve0'`);
+  const { machine, notes } = read(least, { line });
+  t.match(machine, {
+    machineType: 'pc-i440fx-8.1',
+    machine: { smm: 'off' },
+    cpu: { 'hv-relaxed': 'on' },
+    globals: { 'PIIX4_PM.disable_s3': '1' },
+  });
+  t.has(Object.fromEntries(machine.devices.map((device) => [device['id'], device])), {
+    net0: { rx_queue_size: 1024, host_mtu: 9000, mac: 'bc:24:11:00:00:01' },
+    virtio0: { addr: '0xa', drive: 'disk0', bootindex: 100 },
+  });
+  t.same(machine.devices.flatMap(deviceObjections), []);
+  t.match(notes, {
+    length: 3,
+    0: /^dropped: gadget.shiny/,
+    1: /^dropped: .*g0/,
+    2: /^dropped: .*frobnicate/,
+  });
+  t.throws(() => readShowcmd('no such VM'), { code: 'IMAGE_UNUSABLE' });
 });
 
 void t.test('no disk, variable or key is left behind', async (t) => {

@@ -2,9 +2,17 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { imageFormats } from '../../lib/file-kinds.js';
 import { importProxmox } from '../../operations/create/import-proxmox.js';
 import { importVm } from '../../operations/create/import.js';
-import type { Command } from '../command.js';
+import type { Review } from '../../operations/create/review.js';
+import type { Command, Options, Output } from '../command.js';
+import { askToType } from '../consent.js';
 import { choiceOf, guestOptions, vmChoicesOf } from '../guest-options.js';
-import { clusterOptions, clusterSpecOf, machineOptions, noteAssumptions } from '../new-cluster.js';
+import {
+  clusterOptions,
+  clusterSpecOf,
+  machineOptions,
+  noteAssumptions,
+  storageOption,
+} from '../new-cluster.js';
 
 export const importImage: Command = {
   name: 'import',
@@ -24,6 +32,18 @@ export const importImage: Command = {
       value: 'VMID|FILE',
       help: 'a VM of Proxmox VE on this host, or its configuration, instead of IMAGE',
     },
+    showcmd: {
+      type: 'string',
+      value: 'FILE',
+      help: 'with --proxmox FILE: the output of qm showcmd, so that nothing has to be assumed',
+    },
+    check: { type: 'boolean', help: 'only print the plan, and each loss that needs consent' },
+    drop: {
+      type: 'string',
+      multiple: true,
+      value: 'NAME',
+      help: 'accept a loss that --check lists, such as that of hostpci0, of the disk vdb or of tpm',
+    },
     'disk-file': {
       type: 'string',
       multiple: true,
@@ -32,6 +52,7 @@ export const importImage: Command = {
     },
     format: { type: 'string', choices: imageFormats, help: 'the format of every IMAGE [by its content]' },
     ...clusterOptions,
+    ...storageOption,
     ...guestOptions,
     ...machineOptions,
   },
@@ -43,15 +64,31 @@ export const importImage: Command = {
       format: choiceOf(options, 'format', imageFormats),
       diskFiles: new Map(options.all('disk-file').map(parseDiskFile)),
       cluster: clusterSpecOf(options),
+      review: reviewOf(options, output),
     };
     noteAssumptions(options, output);
     const proxmox = options.value('proxmox');
+    const showcmd = options.value('showcmd');
+    if (proxmox === null && showcmd !== null) throw new FalconError('USAGE', '--showcmd needs --proxmox');
     await (proxmox === null
       ? importVm(directory, params, output)
-      : importProxmox(directory, proxmox, params, output));
+      : importProxmox(directory, { vm: proxmox, showcmd }, params, output));
     return exitCodes.ok;
   },
 };
+
+function reviewOf(options: Options, output: Output): Review {
+  const question = {
+    purpose: 'To import the VM without that',
+    wanted: 'drop',
+    declined: 'nothing was imported',
+  };
+  return {
+    check: options.flag('check'),
+    drop: options.all('drop').flatMap((names) => names.split(',')),
+    confirm: process.stdin.isTTY ? () => askToType(question, output) : null,
+  };
+}
 
 function parseDiskFile(text: string): [target: string, file: string] {
   const [, target, file] = /^(\w+)=(.+)$/s.exec(text) ?? [];

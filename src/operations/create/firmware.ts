@@ -52,7 +52,8 @@ export async function fitTpm(
 ): Promise<(ImageFile | null)[]> {
   if (tpm?.state != null && existsSync(tpm.state.path)) return [await readTpmImage(tpm.state, context)];
   if (tpm !== null)
-    context.differences.dropped(
+    context.differences.lost(
+      'tpm',
       `${wanted ? 'the keys in ' : ''}the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key; ` +
         "to keep it, name swtpm's state with --disk-file tpm=FILE",
     );

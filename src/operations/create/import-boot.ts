@@ -106,7 +106,7 @@ async function fitVariables(file: DiskFile, context: ImportContext): Promise<Med
     return await mediumOf({ path, label: file.label }, context);
   } catch (error) {
     if (!(error instanceof FalconError) || error.code !== 'IMAGE_UNUSABLE') throw error;
-    differences.dropped(`UEFI variables: ${error.detail}`);
+    differences.lost('nvram', `UEFI variables: ${error.detail}`);
     return null;
   }
 }

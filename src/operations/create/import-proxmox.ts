@@ -1,20 +1,22 @@
 /** Creating a cluster for a VM of Proxmox VE, which keeps its machine. */
-import { existsSync } from 'node:fs';
-import { basename, extname, resolve } from 'node:path';
+import { basename } from 'node:path';
 
+import { bridgesHere } from '../../adapters/host/bridge.js';
+import { surveyHost } from '../../hosts/delivery.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { decodeText, readSmallFile } from '../../import/document.js';
-import type { DiskOverrides } from '../../import/libvirt-disks.js';
+import type { CommandLine } from '../../import/libvirt-command-line.js';
+import { readShowcmd } from '../../import/proxmox-command-line.js';
 import { ProxmoxConfig } from '../../import/proxmox-config.js';
 import { readProxmox } from '../../import/proxmox.js';
-import type { FindVolume, ProxmoxVm } from '../../import/proxmox.js';
-import { peekImage } from '../../import/qemu-image.js';
+import type { ProxmoxVm } from '../../import/proxmox.js';
+import { ProxmoxVolumes } from '../../import/proxmox-volumes.js';
 import { refuse } from '../../import/refusal.js';
 import type { DiskFile } from '../../import/source-vm.js';
+import type { Bridge } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import { imageFormats } from '../../lib/file-kinds.js';
 import { says } from '../../lib/processes.js';
 import type { Output } from '../output.js';
 import type { ClusterSpec } from './create.js';
@@ -30,10 +32,19 @@ import type { Medium, VmPlan } from './new-vm.js';
 /** The size of a cloud-init drive, which may be a block device or a qcow2 image. */
 const seedBytes = 4 * mebibyte;
 
-/** `given`: the VM's id on this host, or a file with its configuration. Errors: as importVm. */
+export interface ProxmoxSource {
+  /** The VM's id on this host, or a file with its configuration. */
+  readonly vm: string;
+  /** A file with the output of `qm showcmd`; null: qm is asked, if the VM is one of this host. */
+  readonly showcmd: string | null;
+}
+
+const configurations = '/etc/pve/qemu-server';
+
+/** Errors: as importVm. */
 export async function importProxmox(
   directory: string,
-  given: string,
+  source: ProxmoxSource,
   params: ImportParams,
   output: Output,
 ): Promise<void> {
@@ -47,40 +58,49 @@ export async function importProxmox(
       'USAGE',
       '--proxmox gives the disks and the devices; change them in a copy of the configuration',
     );
-  const config = openConfig(given);
+  const config = openConfig(source.vm, params.review?.check === true);
   for (const key of diskFiles.keys())
     if (!config.has(key)) throw new FalconError('USAGE', `--disk-file: the VM has no ${JSON.stringify(key)}`);
   const differences = new Differences();
-  const vm = readProxmox(config, volumeFinder(diskFiles), differences);
-  const spec = withBridges(params.cluster, vm, differences);
-  await makeVm(directory, spec, (context) => planVm(vm, params, { ...context, differences }), output);
-  for (const line of differences.lines()) output.out(line);
+  const surroundings = { line: commandLineOf(source, differences), bridges: await bridgesOf(params.cluster) };
+  const volumes = new ProxmoxVolumes(diskFiles);
+  try {
+    const vm = readProxmox(config, volumes.find, differences, surroundings);
+    const spec = withBridges(params.cluster, vm, differences);
+    const plan = (context: ImportContext): Promise<VmPlan> => planVm(vm, params, context);
+    await makeVm(directory, spec, plan, output, { review: params.review, differences });
+  } finally {
+    volumes.release();
+  }
 }
 
 /** Errors: USAGE, IMAGE_UNUSABLE. */
-function openConfig(given: string): ProxmoxConfig {
-  const path = /^\d+$/.test(given) ? `/etc/pve/qemu-server/${given}.conf` : given;
-  const bytes = readSmallFile(path) ?? refuse(`${path} is too large for the configuration of a VM`);
+function openConfig(given: string, mayRun: boolean): ProxmoxConfig {
+  const path = /^\d+$/.test(given) ? `${configurations}/${given}.conf` : given;
+  const text = readText(path);
   const id = basename(path, '.conf');
-  if (/^\d+$/.test(id) && says('qm', 'status', id)?.includes('running') === true)
+  if (!mayRun && /^\d+$/.test(id) && says('qm', 'status', id)?.includes('running') === true)
     refuse(`VM ${id} is running; shut it down with qm shutdown ${id}`);
-  return new ProxmoxConfig(decodeText(bytes), path);
+  return new ProxmoxConfig(text, path);
 }
 
-function volumeFinder(overrides: DiskOverrides): FindVolume {
-  return (key, volume, declared) => {
-    const override = overrides.get(key);
-    const isManaged = override === undefined && /^\w[\w.-]*:/.test(volume);
-    const path =
-      override === undefined ? (isManaged ? says('pvesm', 'path', volume) : volume) : resolve(override);
-    if (path?.startsWith('/') !== true || (override === undefined && !existsSync(path))) return null;
-    // As in Proxmox VE, the name decides. A guest can write any header to a raw disk.
-    const named = (override === undefined ? declared : undefined) ?? extname(path).slice(1);
-    const format = imageFormats.find((one) => one === named) ?? 'raw';
-    // A linked clone has its template's disk as a backing file.
-    const companions = isManaged ? (peekImage(path, format)?.companions ?? []) : [];
-    return { path, label: path, format, companions };
-  };
+function readText(path: string): string {
+  return decodeText(readSmallFile(path) ?? refuse(`${path} is too large for the configuration of a VM`));
+}
+
+/** null: there is none. A file outside of /etc/pve may be an edited copy, which qm knows nothing of. */
+function commandLineOf({ vm, showcmd }: ProxmoxSource, differences: Differences): CommandLine | null {
+  if (showcmd !== null) return readShowcmd(readText(showcmd));
+  const id = /^(?:\/etc\/pve\/.*\/(\d+)\.conf|(\d+))$/.exec(vm)?.slice(1).join('');
+  if (id === undefined) return null;
+  const text = says('qm', 'showcmd', id) || null;
+  if (text === null) differences.warning(`qm showcmd ${id} fails, so Proxmox VE's defaults are assumed`);
+  return text === null ? null : readShowcmd(text);
+}
+
+/** Those that the VM will be on. Errors: HOST_UNREACHABLE, VERSION_MISMATCH. */
+async function bridgesOf({ machines: [first] }: ClusterSpec): Promise<readonly Bridge[]> {
+  return first === undefined ? bridgesHere() : ((await surveyHost(first.split('=')[0]!)).networks ?? []);
 }
 
 /** Errors: USAGE. */

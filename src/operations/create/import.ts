@@ -24,6 +24,7 @@ import { fitDisk, fitMachine, fitNics } from './import-devices.js';
 import type { DeviceChoices } from './import-devices.js';
 import { makeVm } from './new-vm.js';
 import type { VmPlan } from './new-vm.js';
+import type { Review } from './review.js';
 import type { Output } from '../output.js';
 
 /** What the operator asks of a new or imported VM. null: the source's value, or a default. */
@@ -46,6 +47,7 @@ export interface ImportParams extends VmChoices {
   readonly format: ImageFormat | null;
   readonly diskFiles: DiskOverrides;
   readonly cluster: ClusterSpec;
+  readonly review?: Review;
 }
 
 export const defaultMemoryMiB = 1024;
@@ -70,7 +72,7 @@ export async function importVm(directory: string, params: ImportParams, output: 
       );
     return planned;
   };
-  await makeVm(directory, params.cluster, plan, output);
+  await makeVm(directory, params.cluster, plan, output, { review: params.review });
 }
 
 async function readSource(params: ImportParams, context: ImportContext): Promise<SourceVm> {

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { diskPlaces, mediaDirectory } from '../../api/directory/cluster.js';
+import { mediaDirectory } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import type { ImportContext } from '../../import/context.js';
@@ -20,6 +20,9 @@ import { requirePrivate } from '../../lib/private.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
+import { reviewImport } from './review.js';
+import type { Review } from './review.js';
+import { firstDisks, scratchPlace } from './storage.js';
 import type { Output } from '../output.js';
 
 /** A CD-ROM image or UEFI variables, with the SHA-256 by which the configuration names it. */
@@ -41,6 +44,13 @@ export interface VmPlan {
   readonly prepare?: (place: ClusterPlace) => void;
 }
 
+export interface ImportOptions {
+  /** Absent: nothing is asked. */
+  readonly review?: Review | undefined;
+  /** With what was noted before the plan. */
+  readonly differences?: Differences;
+}
+
 /**
  * Makes the cluster that `plan` describes, and lists the differences that it has noted. After an error, neither
  * the cluster nor an unpacked file is left. Errors: those of `plan`, describeCluster and makeCluster.
@@ -50,6 +60,7 @@ export async function makeVm(
   spec: ClusterSpec,
   plan: (context: ImportContext) => Promise<VmPlan>,
   output: Output,
+  { review, differences = new Differences() }: ImportOptions = {},
 ): Promise<ClusterConfig> {
   // Before the unpacking, which may take long.
   refuseUsed(directory);
@@ -57,11 +68,14 @@ export async function makeVm(
   requirePrivate(withoutLinks(directory));
   const interrupt = new Interrupt();
   const progress = new Progress(output, interrupt);
-  const context = { progress, scratch: new Scratch(directory), differences: new Differences() };
+  const context = { progress, scratch: new Scratch(scratchPlace(directory, spec)), differences };
   try {
     const planned = await plan(context);
     const described = await describeCluster(spec, planned.vm, output);
     const config = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
+    if (review !== undefined) await reviewImport(config, differences, review, output);
+    if (review?.check === true) return config;
+    interrupt.check();
     const fill = async (real: string): Promise<void> => {
       await fillDirectory(real, config, planned, progress);
       planned.prepare?.({ directory: real, config });
@@ -103,7 +117,7 @@ async function fillDirectory(
   plan: VmPlan,
   progress: Progress,
 ): Promise<void> {
-  const places = diskPlaces({ directory, config }, config.nodes[0]!);
+  const places = firstDisks({ directory, config });
   for (const [index, image] of (await plan.contents(config)).entries()) {
     if (image === null) continue;
     const place = places[index]!;
