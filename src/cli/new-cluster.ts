@@ -59,6 +59,14 @@ export const clusterOptions = {
   },
 } as const satisfies OptionSpecs;
 
+export const storageOption = {
+  storage: {
+    type: 'string',
+    value: 'DIR',
+    help: "keep the disks below this directory, which every host must have [with the replica's log]",
+  },
+} as const satisfies OptionSpecs;
+
 export const machineOptions = {
   accelerator: {
     type: 'string',
@@ -75,7 +83,7 @@ export const machineOptions = {
     type: 'string',
     choices: backupSettings,
     fallback: 'auto',
-    help: 'whether backups execute the input or receive checkpoints; auto: whichever costs less. With --witness the default is passive',
+    help: 'whether backups execute the input or receive checkpoints; auto tries both, and stays active unless that holds output a quarter longer. With --witness the default is passive',
   },
   qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
@@ -135,7 +143,9 @@ export function noteAssumptions(options: Options, { say }: Output): void {
 }
 
 export function clusterSpecOf(options: Options, name = options.needed('name')): ClusterSpec {
+  const storage = options.value('storage');
   return {
+    storage: storage === null ? undefined : resolve(storage),
     name,
     machines: options.all('host'),
     witnesses: options.all('witness'),

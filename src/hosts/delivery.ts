@@ -1,6 +1,6 @@
 /** Bringing a new cluster's directory to its hosts: each gets the configuration, the secret, the media, and what is its own node's. */
 import { spawn } from 'node:child_process';
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 
@@ -10,7 +10,7 @@ import { bootDirectory, mediaDirectory, nodePaths } from '../api/directory/clust
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';
 import { mediaOf } from '../lib/hardware.js';
 import { keepTail } from '../lib/processes.js';
@@ -30,6 +30,16 @@ export async function surveyHost(ssh: string): Promise<HostSurvey> {
       `${ssh} has ${survey.version}, which reads ${rangeText(storage)} of files; ${version} writes version ${written}`,
     );
   return survey;
+}
+
+/** Returns the free MiB. Errors: HOST_UNREACHABLE, USAGE, NOT_PRIVATE, HOST_RESTRICTED. */
+export async function surveyStorage(ssh: string, path: string): Promise<number> {
+  try {
+    return (await new SshSession(ssh).request('storage', { path }, bounds.hostFactsMs)).freeMiB;
+  } catch (error) {
+    const { code, detail } = asFalconError(error);
+    throw code === 'HOST_UNREACHABLE' ? error : new FalconError(code, `${ssh}: ${detail}`, { cause: error });
+  }
 }
 
 /** Who has an address on the network of a host's bridge; null: nobody. Errors: HOST_UNREACHABLE, TAP_OPEN. */
@@ -67,7 +77,7 @@ export async function deliver(
   let bytes = 0;
   const count = (more: number): void =>
     report({ step: 'sending the VM to its hosts', bytes: Math.min((bytes += more), ofBytes), ofBytes });
-  const sent = await Promise.allSettled(targets.map(({ node, ssh }) => send(place, node.name, ssh, count)));
+  const sent = await Promise.allSettled(targets.map(({ node, ssh }) => sendPart(place, node, ssh, count)));
   const failed = sent.find((outcome) => outcome.status === 'rejected');
   if (failed === undefined) return;
   await Promise.allSettled(targets.map((target) => tell('refuse', place, target)));
@@ -103,10 +113,36 @@ function filesOf({ directory, config }: ClusterPlace, node: string): string[] {
   return ['falcon.json', 'secret', node, ...media];
 }
 
+/** Images that wait in the node's directory go to its storage, if it has one. */
+async function sendPart(
+  place: ClusterPlace,
+  node: NodeConfig,
+  ssh: string,
+  count: (bytes: number) => void,
+): Promise<void> {
+  const { directory, config } = place;
+  const { disks } = nodePaths(directory, node.name);
+  const isApart = node.storage !== undefined && existsSync(disks);
+  const without = isApart ? ['--anchored', `--exclude=${node.name}/disks`] : [];
+  await send(
+    ssh,
+    ['receive', config.cluster],
+    [...without, '--directory', directory, ...filesOf(place, node.name)],
+    count,
+  );
+  if (isApart)
+    await send(ssh, ['receive-disks', config.cluster], ['--directory', disks, ...readdirSync(disks)], count);
+}
+
 /** Holes of files are not sent. */
-function send(place: ClusterPlace, node: string, ssh: string, count: (bytes: number) => void): Promise<void> {
-  const remote = startSsh(ssh, ['falcon-host', 'receive', place.config.cluster]);
-  const words = ['--create', '--sparse', '--directory', place.directory, ...filesOf(place, node)];
+function send(
+  ssh: string,
+  command: readonly string[],
+  files: readonly string[],
+  count: (bytes: number) => void,
+): Promise<void> {
+  const remote = startSsh(ssh, ['falcon-host', ...command]);
+  const words = ['--create', '--sparse', ...files];
   const tar = spawn('tar', words, { stdio: ['ignore', 'pipe', 'ignore'] });
   // Either process tells by its end what has gone wrong.
   pipeline(tar.stdout, remote.stdin, () => undefined);

@@ -233,7 +233,9 @@ export const hostRequests = {
   },
   cpu: {
     description: 'Try a CPU model.',
-    params: cpuSpecSchema,
+    params: cpuSpecSchema.extend({
+      machineType: z.string().optional().describe("The VM's machine type, which decides the series of QEMU."),
+    }),
     result: returns<CpuReport>('the vCPU, or `{problem}`'),
     refusal,
   },
@@ -250,6 +252,12 @@ export const hostRequests = {
       address: ipv4Address.describe('The address.'),
     }),
     result: returns<string | null>('the MAC address that responds, or `null`'),
+    refusal,
+  },
+  storage: {
+    description: "Check a directory for a VM's disks.",
+    params: z.object({ path: file.describe('The directory.') }),
+    result: returns<{ readonly freeMiB: number }>('`{freeMiB}`'),
     refusal,
   },
   link: {

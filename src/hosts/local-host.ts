@@ -56,6 +56,7 @@ import type { PortProbeStep } from './port-probe.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
+import { makeStorageFolder } from './storage.js';
 import { ReplicaUnit } from './unit.js';
 
 export class LocalHost implements Host {
@@ -108,6 +109,7 @@ export class LocalHost implements Host {
       return true;
     }
     checkStorage(this.place, this.node);
+    this.unit.allowStorage(makeStorageFolder(this.place, this.node));
     this.unit.start();
     await this.untilItAnswers(this.unit);
     return true;
@@ -120,6 +122,8 @@ export class LocalHost implements Host {
       await stopKeepingGuests(this.place, [this.node], this.say);
       return this.launch();
     }
+    checkStorage(this.place, this.node);
+    this.unit.allowStorage(makeStorageFolder(this.place, this.node));
     this.unit.restart();
     await this.untilItAnswers(this.unit);
   }
@@ -197,6 +201,7 @@ export class LocalHost implements Host {
       throw new FalconError('DESTROY_REFUSED', 'a fleet manages it; run falcon vm remove first');
     if (step === 'check') return [];
     await this.stop();
+    this.unit?.allowStorage(null);
     return removeClusterFiles(this.place);
   }
 
@@ -276,6 +281,7 @@ function checkStorage(place: ClusterPlace, node: NodeConfig): void {
 export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
   new Permit(place, node).check();
   checkStorage(place, node);
+  makeStorageFolder(place, node);
   await refuseSecondStart(place, [node]);
   await stopKeepingGuests(place, [node], say);
   joinBridges(tapsOf(place.config, node));

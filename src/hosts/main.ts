@@ -21,13 +21,15 @@ import { clusterHere, clusterIn, replicaHere } from './hosted.js';
 import { leaveHost, tidyUnit } from './leave.js';
 import { prepareHost } from './local-host.js';
 import { arriving, hostHandlers, makeUnpacking } from './requests.js';
-import { requestedWords, requireHarmless, restrictHandlers } from './restricted.js';
+import { requestedWords, requireHarmless, requirePlainFiles, restrictHandlers } from './restricted.js';
 import { SelftestAgent } from './selftest/agent.js';
+import { ArrivingDisks } from './storage.js';
 import { watchTaps } from './tap-watch.js';
 import { environmentFileOf } from './unit.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
+       falcon-host receive-disks CLUSTER  then unpacks its disk images into the node's storage
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
@@ -96,6 +98,16 @@ async function receive(cluster: string, restricted: boolean): Promise<void> {
   execFileSync('sync', ['--file-system', arriving(cluster)]);
 }
 
+/** The configuration that names their place has been received, and checked. Errors: USAGE, those of unpack and requirePlainFiles. */
+async function receiveDisks(cluster: string): Promise<void> {
+  const disks = ArrivingDisks.of(arriving(cluster));
+  if (disks === null) throw new FalconError('USAGE', `${cluster} is not arriving with a storage directory`);
+  await disks.receive(async (folder) => {
+    await unpack(folder);
+    requirePlainFiles(folder);
+  });
+}
+
 /** Files that are empty in places stay so. Errors: HOST_UNREACHABLE if not all of it comes. */
 async function unpack(folder: string): Promise<void> {
   const child = spawn('tar', ['--extract', '--no-same-owner', '--directory', folder], {
@@ -138,6 +150,7 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster, restricted);
+  if (verb === 'receive-disks') return receiveDisks(cluster);
   if (verb === 'console') return relayConsole(cluster);
   if (verb === 'leave' || verb === 'tidy' || verb === 'watch') {
     const { node, ...place } = replicaHere(cluster, openLastGood);

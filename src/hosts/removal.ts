@@ -5,7 +5,13 @@
 import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { bootDirectory, diskPlaces, mediaDirectory } from '../api/directory/cluster.js';
+import {
+  bootDirectory,
+  diskPlaces,
+  disksFolder,
+  mediaDirectory,
+  nodePaths,
+} from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
@@ -28,6 +34,9 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
     const removal = new Removal(place);
     // First, so that no replica can start on what is left.
     rmSync(join(directory, 'secret'), { force: true });
+    for (const node of config.nodes)
+      if (node.storage !== undefined && existsSync(nodePaths(directory, node.name).directory))
+        removal.removeImages(disksFolder(place, node));
     for (const name of readdirSync(directory)) {
       const path = join(directory, name);
       const isNode = config.nodes.some((node) => name.replace(/\.replaced-\d+$/, '') === node.name);
@@ -101,6 +110,16 @@ class Removal {
       for (const name of readdirSync(path)) this.remove(join(path, name));
       removeIfEmpty(path);
     }
+  }
+
+  /** Of a node's folder on other storage. */
+  removeImages(folder: string): void {
+    if (lstatSync(folder, { throwIfNoEntry: false })?.isDirectory() !== true) return;
+    for (const path of readdirSync(folder).map((name) => join(folder, name))) {
+      if (this.images.has(basename(path)) && !this.spared.has(path) && lstatSync(path).isFile()) rmSync(path);
+      else this.kept.add(path);
+    }
+    removeIfEmpty(folder);
   }
 
   private isForeign(path: string): boolean {

@@ -37,6 +37,7 @@ import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
 import { defaultSshPort } from './ssh.js';
+import { ArrivingDisks, freeMiBOf, putStorageAside } from './storage.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
@@ -65,7 +66,11 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   facts: (params) => hostIn(params).facts(),
   installed: (params) => hostIn(params).installed(),
   survey,
-  cpu: probeCpu,
+  cpu: ({ machineType, ...spec }) =>
+    probeCpu({
+      ...spec,
+      domain: spec.domain && { ...spec.domain, ...(machineType !== undefined && { machineType }) },
+    }),
   'cpu-offer': ({ qemu }) => probeOffer(qemu),
   /** Of an address on the network of a bridge. */
   holder: ({ bridge, address }) => {
@@ -73,6 +78,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
       throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
     return onNetwork(bridge, (device) => holderOf(device, address));
   },
+  storage: ({ path }) => ({ freeMiB: freeMiBOf(path) }),
   link: ({ address, bridges }) => linkAt(address, bridges),
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
@@ -83,6 +89,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     // Asked again, since the first answer was lost.
     if (!existsSync(from) && existsSync(to)) return {};
     if (existsSync(to)) throw new FalconError('CLUSTER_EXISTS', to);
+    ArrivingDisks.of(from)?.accept();
     renameSync(from, to);
     execFileSync('sync', [hostedClusters]);
     return {};
@@ -104,6 +111,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     if (!isRemovedBy(parseConfig(config), own, node.name))
       throw new FalconError('CHANGE_REFUSED', `${node.name} is on this host, and is still a member`);
     await hostIn({ cluster, node: node.name }).stop();
+    putStorageAside({ directory, config: own }, node);
     return renameAside(directory, join(hostedClusters, `.${cluster}.removed`));
   },
   /** Another host has this machine's place in the cluster: what is here is let in no more, and is put aside. */
@@ -122,6 +130,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   },
   /** What was received is of no use. */
   refuse: ({ cluster }) => {
+    ArrivingDisks.of(arriving(cluster))?.discard();
     rmSync(arriving(cluster), { recursive: true, force: true });
     return {};
   },

@@ -29,7 +29,7 @@ import { hostedClusters } from './unit.js';
 type Handlers = HandlersOf<typeof hostRequests>;
 
 /** The words before it make the client's login root. They are never run here. */
-const served = /(?:^| )falcon-host (serve|(?:receive|console) [a-z0-9-]+)$/;
+const served = /(?:^| )falcon-host (serve|(?:receive|receive-disks|console) [a-z0-9-]+)$/;
 
 const setIdBits = 0o6000;
 
@@ -96,6 +96,10 @@ export function restrictHandlers(handlers: Handlers): Handlers {
         );
       return handlers['move-member'](params);
     },
+    storage: (params) => {
+      allowedPaths().require({ field: 'nodes[].storage', path: params.path });
+      return handlers.storage(params);
+    },
     'port-probe': (params) => {
       const { nodes } = clusterHere(params.cluster, openLastGood).config;
       if (!nodes.some((node) => addressesOf(node).includes(params.address) && node.port === params.port))
@@ -150,7 +154,7 @@ function requireConfig(cluster: string, config: ClusterConfig, before: ClusterCo
 }
 
 /** A link or a device node in the place of an image would give the guest any file of the host. */
-function requirePlainFiles(path: string): void {
+export function requirePlainFiles(path: string): void {
   const status = lstatSync(path);
   if (status.isDirectory()) return readdirSync(path).forEach((name) => requirePlainFiles(join(path, name)));
   if (!status.isFile() || status.nlink > 1 || (status.mode & setIdBits) !== 0)

@@ -1,12 +1,13 @@
 /** The systemd unit of a replica: `falcond@CLUSTER` runs the one that lives on this host, from /var/lib/falcon/CLUSTER. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, realpathSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { AdminInput } from '../api/admin/admin-requests.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { explainingText } from '../api/host/last-words.js';
 import { FalconError } from '../lib/errors.js';
+import { readText, writeForced } from '../lib/forced-file.js';
 import { says } from '../lib/processes.js';
 
 /** Where a host has the directories of its clusters, by their names. */
@@ -18,6 +19,7 @@ export function environmentFileOf(cluster: string): string {
 }
 
 const unitFiles = ['/etc/systemd/system', '/lib/systemd/system', '/usr/lib/systemd/system'];
+const ownDropIn = '# Written by Falcon from nodes[].storage.';
 const journalLines = '200';
 
 export type StopReason = AdminInput<'depart'>['reason'];
@@ -45,6 +47,22 @@ export class ReplicaUnit {
     const hosted = join(hostedClusters, config.cluster);
     const own = existsSync(hosted) && directory === realpathSync(hosted);
     return installed && booted && own ? new ReplicaUnit(config.cluster) : null;
+  }
+
+  /** Lets the replica write to this folder, and makes it wait for its mount. null: to none. */
+  allowStorage(folder: string | null): void {
+    const directory = `/etc/systemd/system/${this.name}.d`;
+    const file = join(directory, 'storage.conf');
+    const lines = ['[Unit]', `RequiresMountsFor="${folder}"`, '[Service]', `ReadWritePaths="-${folder}"`];
+    const text = folder === null ? null : `${ownDropIn}\n${lines.join('\n')}\n`;
+    const found = readText(file);
+    if (found === text || (text === null && found?.startsWith(ownDropIn) !== true)) return;
+    if (text === null) rmSync(file);
+    else {
+      mkdirSync(directory, { recursive: true, mode: 0o755 });
+      writeForced(file, text, 'w');
+    }
+    this.systemctl('START_FAILED', 'daemon-reload');
   }
 
   /** From now on, and whenever the host boots. Errors: START_FAILED. */

@@ -22,6 +22,8 @@ export interface DiskPlace {
   readonly bus: (typeof diskBuses)[number] | 'tpm';
   /** The serial number that the guest sees. Absent: its name. */
   readonly serial?: string | undefined;
+  /** The directory that has the folder of `beside`, if that is not the node's. It may be unmounted. */
+  readonly storage?: string;
 }
 
 export function isTpm({ bus }: { readonly bus: string }): boolean {

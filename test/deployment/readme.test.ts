@@ -133,11 +133,17 @@ const steps: Record<string, Step> = {
 
   async restore(t, site) {
     await site.on('h1', 'virsh destroy shop');
-    const where = '--host root@h1=10.0.0.1 --host root@h2=10.0.0.2 --witness root@h3 --bridge br0';
+    const where =
+      '--host root@h1=10.0.0.1 --host root@h2=10.0.0.2 --witness root@h3 --bridge br0 --storage /srv/tank';
+    await site.onAll('mkdir /srv/tank');
     await site.on('h1', `falcon restore /root/shop /root/shop.backup ${where} && falcon up /root/shop`);
     await site.awaitBoot();
     await expectStored(t, site);
     await site.awaitProtection();
+    t.match(
+      await site.on('h2', 'find /srv/tank /var/lib/falcon/shop* -name disk0.raw'),
+      /^\/srv\/tank\S+\n$/,
+    );
   },
 
   async 'a UPS shuts all hosts down'(t, site) {

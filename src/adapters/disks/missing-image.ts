@@ -9,7 +9,7 @@ const systemTables = { configured: '/etc/fstab', mounted: '/proc/self/mounts' };
 
 /** Why a missing image must not be created; null if it may be. `used`: this node has had data in it. */
 export function whyNotCreated(
-  { path, beside }: DiskPlace,
+  { path, beside, storage }: DiskPlace,
   used: boolean,
   tables = systemTables,
 ): string | null {
@@ -19,6 +19,8 @@ export function whyNotCreated(
     (point) => real.startsWith(`${point}/`) && !mounted.includes(point),
   );
   if (absent !== undefined) return `${absent} is not mounted`;
+  if (storage !== undefined && !existsSync(dirname(beside)) && (used || !existsSync(storage)))
+    return `mount ${storage} or, if the disks are lost for good, create ${dirname(beside)}`;
   // The node's own directory is there, so an image in it is really lost.
   if (dirname(path) === dirname(beside)) return null;
   if (/^\/dev\/(?!shm\/)/.test(real)) return 'attach the device';

@@ -72,6 +72,11 @@ export const nodeSchema = z.strictObject({
     .describe(
       "Files or block devices that hold the VM's disks on this host, in the order of `vm.disks`. Empty: files in the node's directory.",
     ),
+  storage: text(/^(\/[^\p{Cc}"%/\\]+)+$/u, 'an absolute path without ", % and \\', 4096)
+    .optional()
+    .describe(
+      "A directory of this host. The disk images are in its folder `CLUSTER-NODE` ([storage](../operating/install.md#put-disks-elsewhere)). Absent: in the node's directory.",
+    ),
   ssh: sshDestination
     .nullable()
     .default(null)
@@ -81,7 +86,7 @@ export const nodeSchema = z.strictObject({
   bridges: list(bridgePort, { min: 0, max: bounds.guestCardsMax })
     .default([])
     .describe(
-      "The host's bridges that the VM's NICs are attached to, in their order. `br0:20` is [VLAN](../operating/networks.md) 20 of `br0`. Empty: the taps exist already.",
+      "The host's bridges that the VM's NICs are attached to, in their order. `br0:20` is [VLAN](../operating/networks.md) 20 of `br0`, and `br0:trunk=10+30-39` a trunk. Empty: the taps exist already.",
     ),
 });
 

@@ -13,6 +13,7 @@ export const hostFields = [
   'guard.notify',
   'guard.service.command',
   'nodes[].disks',
+  'nodes[].storage',
 ] as const;
 
 export type HostField = (typeof hostFields)[number];

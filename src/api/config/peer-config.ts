@@ -34,6 +34,13 @@ const keep: Readonly<Record<HostField, Keep>> = {
       disks: nodes.find(({ name }) => name === node.name)?.disks ?? [],
     })),
   }),
+  'nodes[].storage': (peer, { nodes }) => ({
+    ...peer,
+    nodes: peer.nodes.map((node) => {
+      const storage = nodes.find(({ name }) => name === node.name)?.storage;
+      return storage === node.storage ? node : { ...node, storage };
+    }),
+  }),
 };
 
 export interface Adopted {

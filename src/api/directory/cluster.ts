@@ -93,7 +93,7 @@ export function permitPath(nodeDirectory: string): string {
 export function diskPlaces({ directory, config }: Omit<Cluster, 'secret'>, node: NodeConfig): DiskPlace[] {
   const { vm } = config;
   if (vm.kind !== 'qemu' || !node.vm) return [];
-  const { disks } = nodePaths(directory, node.name);
+  const disks = disksFolder({ directory, config }, node);
   return vm.disks.map(({ name, sizeMiB, bus, serial }, index) => ({
     name,
     path: node.disks[index] ?? join(disks, `${name}.raw`),
@@ -101,7 +101,15 @@ export function diskPlaces({ directory, config }: Omit<Cluster, 'secret'>, node:
     bytes: sizeMiB * mebibyte,
     bus,
     ...(serial === undefined ? {} : { serial }),
+    ...(node.storage !== undefined && { storage: node.storage }),
   }));
+}
+
+/** Of the images that Falcon makes for a node, and of their journals. A replaced member's are not taken for its successor's. */
+export function disksFolder({ directory, config }: Omit<Cluster, 'secret'>, node: NodeConfig): string {
+  if (node.storage === undefined) return nodePaths(directory, node.name).disks;
+  const incarnation = node.incarnation === 1 ? '' : `.${node.incarnation}`;
+  return join(node.storage, `${config.cluster}-${node.name}${incarnation}`);
 }
 
 /** Of the VM's CD-ROM images and initial UEFI variables. Every host has all of them. */

@@ -8,9 +8,9 @@ import { FalconError } from '../../lib/errors.js';
 import { readText } from '../../lib/forced-file.js';
 import { formatTarget } from '../archive/target.js';
 import type { ArchiveTarget } from '../archive/target.js';
-import { bootDirectory, nodePaths } from '../directory/cluster.js';
+import { bootDirectory, disksFolder } from '../directory/cluster.js';
 import type { ClusterPlace } from '../directory/cluster.js';
-import type { ClusterConfig } from '../config/config.js';
+import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { requireSameRole } from '../config/peer-config.js';
 
 export const allowedPathsFile = process.env['FALCON_ALLOWED_PATHS'] ?? '/etc/falcon/allowed-paths';
@@ -120,7 +120,7 @@ function useOf(config: ClusterConfig | null, { field }: Named): string | null {
 function isOwn({ directory, config }: ClusterPlace, { field, path }: Named): boolean {
   if (path !== resolve(path)) return false;
   if (field === 'vm.kernel' || field === 'vm.initrd') return dirname(path) === bootDirectory(directory);
-  const inNode = ({ name }: { readonly name: string }): boolean =>
-    dirname(path) === resolve(nodePaths(directory, name).directory, 'disks');
+  const inNode = (node: NodeConfig): boolean =>
+    dirname(path) === resolve(disksFolder({ directory, config }, node));
   return /^nodes\[\d+\]\.disks\[/.test(field) && config.nodes.some(inNode);
 }

@@ -5,7 +5,14 @@ import { createVm } from '../../operations/create/create-vm.js';
 import type { CreateParams } from '../../operations/create/create-vm.js';
 import type { Command, Options, OptionSpecs } from '../command.js';
 import { guestOptions, vmChoicesOf } from '../guest-options.js';
-import { addressOf, clusterOptions, clusterSpecOf, machineOptions, noteAssumptions } from '../new-cluster.js';
+import {
+  addressOf,
+  clusterOptions,
+  clusterSpecOf,
+  machineOptions,
+  noteAssumptions,
+  storageOption,
+} from '../new-cluster.js';
 
 const cloudInitOptions = {
   'ssh-key': {
@@ -45,6 +52,7 @@ export const create: Command = {
     },
     ...cloudInitOptions,
     ...clusterOptions,
+    ...storageOption,
     ...guestOptions,
     ...machineOptions,
   },

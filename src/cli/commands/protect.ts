@@ -6,7 +6,13 @@ import { protectDomain } from '../../operations/libvirt/protect.js';
 import { unprotectVm } from '../../operations/libvirt/unprotect.js';
 import type { Command, Options, OptionSpecs } from '../command.js';
 import { guestOptions } from '../guest-options.js';
-import { clusterOptions, clusterSpecOf, machineOptions, noteAssumptions } from '../new-cluster.js';
+import {
+  clusterOptions,
+  clusterSpecOf,
+  machineOptions,
+  noteAssumptions,
+  storageOption,
+} from '../new-cluster.js';
 
 const { host, witness, bridge, nodes, fabric, durability, lan } = clusterOptions;
 
@@ -51,6 +57,7 @@ export const protect: Command = {
     port: guestOptions.port,
     name: { type: 'string', value: 'NAME', help: "the VM's name in Falcon [the domain's]" },
     dir: { type: 'string', value: 'DIR', help: 'the cluster directory to make [./NAME]' },
+    ...storageOption,
     backups: { ...machineOptions.backups, fallback: 'passive' },
     ...{ nodes, fabric, durability, lan, qemu: machineOptions.qemu, unchecked: machineOptions.unchecked },
   },

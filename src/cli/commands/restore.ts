@@ -3,7 +3,13 @@ import { existsSync } from 'node:fs';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { restoreVm, verifyArchive } from '../../operations/create/restore.js';
 import type { Command } from '../command.js';
-import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
+import {
+  clusterOptions,
+  clusterSpecOf,
+  describeMachine,
+  machineOptions,
+  storageOption,
+} from '../new-cluster.js';
 import { atOption, choiceOf } from '../repository-options.js';
 
 const { nodes, name, durability } = clusterOptions;
@@ -29,9 +35,11 @@ export const restore: Command = {
     },
     ...atOption,
     ...clusterOptions,
+    ...storageOption,
     nodes: { type: 'string', choices: nodes.choices, help: `${nodes.help} ${saved}` },
     name: { type: 'string', value: name.value, help: `${name.help} ${saved}` },
     durability: { type: 'string', choices: durability.choices, help: `${durability.help} ${saved}` },
+    release: { ...clusterOptions.release, help: clusterOptions.release.help.replace(/\[.*/, saved) },
     ...machineOptions,
     backups: { type: 'string', choices: backups.choices, help: `${backups.help} ${saved}` },
   },

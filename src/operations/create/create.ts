@@ -23,8 +23,10 @@ import { writeForced } from '../../lib/forced-file.js';
 import { requirePrivate } from '../../lib/private.js';
 import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
-import type { MachinesSpec, Surveyed } from './machines.js';
+import type { Machine, MachinesSpec, Surveyed } from './machines.js';
+import { requireReleases } from './releases.js';
 import { shortfalls } from './shortfalls.js';
+import { checkStorage, removeFirstDisks } from './storage.js';
 import { nameOfVm, unnamed } from '../known-vms.js';
 import type { Output } from '../output.js';
 
@@ -50,6 +52,8 @@ export interface ClusterSpec extends MachinesSpec {
   readonly holdsAddress?: boolean;
   /** The command has no options for the VM's size and bridges, so nothing advises to change them. */
   readonly isPreset?: boolean;
+  /** A directory for the disks on every host with a guest. */
+  readonly storage?: string | undefined;
   /** Further sections of the configuration. */
   readonly settings?: object;
 }
@@ -89,6 +93,7 @@ export async function makeCluster(
     await deliver(place, machines, (status) => progress.report(status));
   } catch (error) {
     for (const name of contentsOf(config)) rmSync(join(directory, name), { recursive: true, force: true });
+    removeFirstDisks(directory, config);
     throw error;
   }
   await handOver(place, machines);
@@ -188,7 +193,7 @@ export async function describeCluster(
     lan: spec.lan ?? (own ? 'learn' : 'flood'),
     // Also with one member: the mode cannot change while the VM runs, and members can.
     output: { release: spec.release ?? (guest !== null ? 'compared' : 'immediate') },
-    nodes: own ? found.machines : Array.from({ length: count }, (_, i) => describeNode(spec, id, i + 1)),
+    nodes: describeNodes(spec, found.machines, id),
     vm:
       guest !== null
         ? own
@@ -197,13 +202,11 @@ export async function describeCluster(
         : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
     ...spec.settings,
   });
-  const isNewer =
-    config.vm.kind === 'qemu' && (config.vm.domain ?? config.vm.hardware?.uefiCode) !== undefined;
-  if (isNewer && found.older.length > 0)
-    throw new FalconError('VERSION_MISMATCH', `upgrade ${found.older.join(', ')} for this VM's hardware`);
+  requireReleases(config, found);
+  const hosts = await checkStorage(spec, found.surveys);
   if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
   if (config.vm.kind === 'qemu' && spec.isPreset !== true)
-    for (const line of shortfalls(config.vm, spec.bridges, found.surveys)) output.say(`warning: ${line}`);
+    for (const line of shortfalls(config.vm, spec.bridges, hosts)) output.say(`warning: ${line}`);
   return config;
 }
 
@@ -228,6 +231,12 @@ function onMachines(guest: object, kvm: boolean, spec: ClusterSpec, id: string):
     tap: `vm${id}`,
     moreCards: moreCards.map((card, i) => ({ ...card, tap: `vm${id}-${i + 1}` })),
   };
+}
+
+function describeNodes(spec: ClusterSpec, machines: readonly Machine[], id: string): object[] {
+  const storage = spec.storage === undefined ? {} : { storage: spec.storage };
+  if (machines.length > 0) return machines.map((machine) => ({ ...machine, ...(machine.vm && storage) }));
+  return Array.from({ length: spec.nodes }, (_, i) => ({ ...describeNode(spec, id, i + 1), ...storage }));
 }
 
 function describeNode({ namespaces, fabric }: ClusterSpec, id: string, number: number): object {
@@ -278,6 +287,7 @@ async function create(
     loadCluster(real);
   } catch (error) {
     for (const name of contentsOf(config)) rmSync(join(real, name), { recursive: true, force: true });
+    removeFirstDisks(real, config);
     if (made !== undefined) rmSync(made, { recursive: true, force: true });
     throw asFalconError(error);
   }

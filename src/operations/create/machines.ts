@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
-import { surveyHost } from '../../hosts/delivery.js';
+import { surveyHost, surveyStorage } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
@@ -43,6 +43,8 @@ export interface Found {
   readonly isolated: readonly string[];
   /** Those with a release before 0.2.0, witnesses included. */
   readonly older: readonly string[];
+  /** Those with a release before 0.3.0. */
+  readonly outdated: readonly string[];
 }
 
 export interface Surveyed {
@@ -83,7 +85,8 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
     machines.length > 0 && guests.every(({ survey: found }) => found.kvm && found.kvmTrouble === null);
   const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
   const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
-  return { machines, kvm, surveys: guests, isolated, older };
+  const outdated = surveyed.filter((one) => !knowsPaths(one)).map(({ ssh }) => ssh);
+  return { machines, kvm, surveys: guests, isolated, older, outdated };
 }
 
 /** Errors: USAGE. */
@@ -108,7 +111,7 @@ function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: r
  */
 export async function findReplacement(
   { cluster, nodes }: ClusterConfig,
-  { port, bridges, ssh: sshBefore, address: addressBefore }: NodeConfig,
+  { port, bridges, ssh: sshBefore, address: addressBefore, storage, vm }: NodeConfig,
   host: string,
 ): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks' | 'port'>> {
   const found = await survey(host);
@@ -116,6 +119,7 @@ export async function findReplacement(
   const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
   const { ssh, survey: there } = found;
   checkBridges(found, bridges);
+  if (vm && storage !== undefined) await surveyStorage(ssh, storage);
   if (there.clusters.includes(cluster))
     throw new FalconError(
       'CLUSTER_EXISTS',

@@ -5,7 +5,7 @@ import { dirname, join, resolve } from 'node:path';
 import { addMedia } from '../../adapters/qemu/media.js';
 import { manifestSuffix, partsOf } from '../../api/archive/manifest.js';
 import type { BackupManifest, BackupPart } from '../../api/archive/manifest.js';
-import { diskPlaces, mediaDirectory, openPlace } from '../../api/directory/cluster.js';
+import { mediaDirectory, openPlace } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
@@ -25,6 +25,7 @@ import { salvagedSource } from '../archive/salvage.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed } from './create.js';
 import type { ClusterSpec } from './create.js';
+import { firstDisks } from './storage.js';
 import type { Output } from '../output.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
@@ -170,7 +171,7 @@ async function describeRestored(
 
 async function restorePart(place: ClusterPlace, source: RestoreSource, part: BackupPart): Promise<void> {
   if (part.role === 'disk') {
-    const target = diskPlaces(place, place.config.nodes[0]!)[part.index]!;
+    const target = firstDisks(place)[part.index]!;
     mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
     return source.writeDisk(part.index, target);
   }

@@ -12,6 +12,7 @@ import { parse } from '../../api/schema.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { deliver, handOver, surveyHost } from '../../hosts/delivery.js';
+import { putStorageAside } from '../../hosts/storage.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
@@ -82,7 +83,7 @@ function resumed({ nodes, membership }: ClusterConfig, { node, host }: AddParams
   return found;
 }
 
-/** It gets the primary's bridges and RDMA port. */
+/** It gets the primary's bridges, storage directory and RDMA port. */
 async function newNode(
   place: OpenCluster,
   known: ClusterConfig,
@@ -108,13 +109,15 @@ async function newNode(
     host === null
       ? localPlace(known, model, name)
       : await findReplacement(known, { ...model, ...common }, host);
-  const made = parse(nodeSchema, { ...common, ...where }, 'node');
+  const storage = witness ? undefined : model.storage;
+  const made = parse(nodeSchema, { ...common, ...where, ...(storage !== undefined && { storage }) }, 'node');
   if (made.ssh !== null) await requireRelease(made.ssh);
   if (made.ssh !== null && made.vm && known.vm.kind === 'qemu')
     await requireCpu(cpuHostAt(made.ssh), known.vm, primary.cpu ?? null);
   if (findDaemon(place.directory, name) !== null)
     throw new FalconError('ALREADY_RUNNING', `a former ${name} still runs: falcon member remove stops it`);
   putAside(place.directory, name);
+  if (made.ssh === null) putStorageAside(place, made);
   return made;
 }
 

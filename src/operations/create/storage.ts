@@ -1,0 +1,50 @@
+/** `--storage`: where the disk images of a new VM are written, and where they stay. */
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+
+import type { ClusterConfig } from '../../api/config/config.js';
+import { diskPlaces, disksFolder } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { surveyStorage } from '../../hosts/delivery.js';
+import { isHere } from '../../hosts/launch.js';
+import { freeMiBOf } from '../../hosts/storage.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import type { Surveyed } from './machines.js';
+
+interface WithStorage {
+  /** A directory that every host with a guest has. Absent: the disks are in the nodes' directories. */
+  readonly storage?: string | undefined;
+}
+
+/** The hosts, with the room on the storage in place of their own. Errors: those of surveyStorage and freeMiBOf. */
+export async function checkStorage(
+  { storage }: WithStorage,
+  hosts: readonly Surveyed[],
+): Promise<readonly Surveyed[]> {
+  if (storage === undefined) return hosts;
+  if (hosts.length === 0) freeMiBOf(storage);
+  return Promise.all(
+    hosts.map(async (host) => ({
+      ...host,
+      survey: { ...host.survey, diskMiB: await surveyStorage(host.ssh, storage) },
+    })),
+  );
+}
+
+/** Where this machine writes the first node's disks. Those of another machine wait in the node's directory to be sent. */
+export function firstDisks(place: ClusterPlace): DiskPlace[] {
+  const node = place.config.nodes[0]!;
+  return diskPlaces(place, isHere(node) ? node : { ...node, storage: undefined });
+}
+
+/** After a failed creation. The folder has the new cluster's name, so nothing else is in it. */
+export function removeFirstDisks(directory: string, config: ClusterConfig): void {
+  const node = config.nodes[0]!;
+  if (node.storage !== undefined)
+    rmSync(disksFolder({ directory, config }, node), { recursive: true, force: true });
+}
+
+/** What temporary images lie beside: they may be as large as the disks. */
+export function scratchPlace(directory: string, { storage }: WithStorage): string {
+  return storage !== undefined && existsSync(storage) ? join(storage, 'cluster') : directory;
+}
