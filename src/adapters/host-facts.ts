@@ -15,11 +15,14 @@ import {
 import { networkInterfaces, release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
+import { swtpmProgram } from '../lib/bundled.js';
 import { version } from '../lib/formats.js';
 import { readTrimmed } from '../lib/optional-file.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
 import { bridgesHere } from './host/bridge.js';
+import { confinement } from './host/confinement.js';
+import type { Confinement } from './host/confinement.js';
 import { hasKvm } from './qemu/accelerator.js';
 import { forwards, verdictsOf } from './host/firewall.js';
 import type { Verdicts } from './host/firewall.js';
@@ -72,6 +75,10 @@ export interface HostFacts {
   readonly qemu?: { readonly installed: string; readonly newer: string | null } | null;
   /** Older releases omit it. */
   readonly numa?: { readonly nodes: number; readonly balancing: boolean };
+  /** Older releases omit it. */
+  readonly confinement?: Confinement;
+  /** Its swtpm is the system's, and not the package's. */
+  readonly systemSwtpm?: boolean;
   /** Since 1970, when the host looked. */
   readonly timeMs: number;
 }
@@ -114,6 +121,8 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     version,
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
     numa: numaFacts(),
+    confinement: confinement(),
+    systemSwtpm: swtpmProgram === '/usr/bin/swtpm',
     timeMs: Date.now(),
   };
 }

@@ -31,6 +31,16 @@ t.test('what is missing, and how much that matters', (t) => {
       .map(({ what, state, remedy }) => (remedy === '' ? 'no remedy' : `${state} ${what}`));
   t.same(troubles({}), []);
   t.same(troubles({ node: '18.19.0' }), ['bad Node']);
+  t.same(troubles({ timeMs: Date.parse('2026-04-29') }), []);
+  t.same(troubles({ timeMs: Date.parse('2026-05-02') }), ['warning Node'], 'past its end of life');
+  const confinement = { selinuxEnforces: false, apparmorProfiles: [], firewalldPorts: null };
+  const confined = (changes: object): string[] => troubles({ confinement: { ...confinement, ...changes } });
+  t.same(confined({}), []);
+  t.same(confined({ selinuxEnforces: true }), ['warning SELinux']);
+  t.same(confined({ apparmorProfiles: ['swtpm'] }), [], 'the VM has no TPM');
+  t.same(confined({ apparmorProfiles: ['/usr/bin/falcon'] }), ['warning AppArmor']);
+  t.same(confined({ firewalldPorts: ['22', '7400-7499'] }), []);
+  t.same(confined({ firewalldPorts: ['22'] }), ['warning firewalld']);
   t.same(troubles({ kvm: false, realtime: false }), ['warning KVM', 'warning realtime']);
   t.same(troubles({ shmFreeBytes: 3 * gibibyte }), ['warning /dev/shm']);
   t.same(troubles({ shmFreeBytes: gibibyte }), ['bad /dev/shm']);

@@ -5,6 +5,7 @@ import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { formatBytes } from '../../lib/units.js';
+import { confinementChecks, nodeJs } from './platform-findings.js';
 
 export interface Finding {
   readonly what: string;
@@ -15,7 +16,7 @@ export interface Finding {
   readonly remedy: string;
 }
 
-type Judged = readonly [state: Finding['state'], found: string, remedy?: string];
+export type Judged = readonly [state: Finding['state'], found: string, remedy?: string];
 
 const notNeeded: Judged = ['good', 'not needed on a witness'];
 
@@ -36,10 +37,7 @@ export function findingsOf(
     kernel: isOlder(facts.kernel, kernelLeast)
       ? ['warning', `Linux ${facts.kernel}`, `Falcon is tested with ${kernelLeast} and newer`]
       : ['good', `Linux ${facts.kernel}`],
-    Node:
-      Number(facts.node.split('.')[0]) >= 20
-        ? ['good', facts.node]
-        : ['bad', facts.node, 'install Node.js 20 or newer'],
+    Node: nodeJs(facts),
     rights: facts.root
       ? ['good', 'root']
       : ['bad', 'not root', 'run it as root: taps and namespaces are made'],
@@ -60,6 +58,7 @@ export function findingsOf(
     'forcing to disk': forcing(facts),
     clock: clock(facts),
     'bridge firewall': bridge(facts),
+    ...confinementChecks(facts, config, node),
     RDMA: rdma(facts, config, node),
     ...(node === null ? {} : { "VM's network": network(facts, config, node) }),
   };
@@ -116,7 +115,10 @@ function disk(
   const log = logBytes(config);
   if (diskFreeBytes + diskUsedBytes < log) return ['bad', found, `the log keeps up to ${formatBytes(log)}`];
   const disks =
-    config?.vm.kind === 'qemu' && node?.vm !== false && (node?.disks ?? []).length === 0
+    config?.vm.kind === 'qemu' &&
+    node?.vm !== false &&
+    (node?.disks ?? []).length === 0 &&
+    node?.storage === undefined
       ? config.vm.disks
       : [];
   const guest = disks.reduce((sum, { sizeMiB }) => sum + sizeMiB * mebibyte, 0);

@@ -5,7 +5,7 @@ import type { UnreadyCode } from '../../health/faults.js';
 import type { Finding } from './host-findings.js';
 import { primaryOf } from '../replicas.js';
 
-const remedies: Readonly<Record<UnreadyCode, string>> = {
+export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
   QEMU_HUNG: 'Falcon restarts it once another member is in sync; see falcon events',
   LOG_VOLUME_FAILED: "check the device and the mount of its node directory, and the host's kernel log",
   IMAGE_VOLUME_FAILED: "check the device and the mount of its disk images, and the host's kernel log",
@@ -16,7 +16,7 @@ const remedies: Readonly<Record<UnreadyCode, string>> = {
   CHECKPOINT_OVERDUE:
     "a disk request or the guest's swtpm hangs, or QEMU was stopped through its monitor; see its qemu.log",
   CHECKPOINT_UNLOADABLE:
-    'its falcond.log has the reason. Falcon resyncs it; if that fails on all backups, run falcon reboot',
+    'its log has the reason (journalctl -u falcond@CLUSTER, or falcond.log). Falcon resyncs it; if that fails on all backups, run falcon reboot',
   LOG_LAGGING:
     "its replication link or its log's disk is too slow for the VM's input; it counts again once it has caught up",
   PEER_LINK_DOWN: "check the host's NIC, switch port and firewall on the replication network",
@@ -27,6 +27,6 @@ export function readinessFindings(rows: readonly StatusRow[]): Finding[] {
   return (primary === null ? [] : verdictOf(primary).members).flatMap(({ node, reason }): Finding[] => {
     if (reason === undefined || reason.code === 'CPU_MISMATCH') return [];
     const found = `${node} is not ready: ${reason.detail}`;
-    return [{ what: 'readiness', state: 'warning', found, remedy: remedies[reason.code] }];
+    return [{ what: 'readiness', state: 'warning', found, remedy: readinessRemedies[reason.code] }];
   });
 }
