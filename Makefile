@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-stalls bench-idle clean
+.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-stalls bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -71,12 +71,12 @@ test: ## run all tests but the long ones: TYPES="unit golden" for some of them, 
 	@cluster/build/run-tests $(TYPES)
 
 test-deployment: ## run README's deployment on three packaged hosts, which are containers
-	@$(PREPARE) $(FOR_TESTS) test/deployment/packages test/machines/packages test/hardware/packages
+	@$(PREPARE) $(FOR_TESTS) test/deployment/packages cluster/package/packages test/machines/packages test/hardware/packages
 	@cluster/build/run-tests deployment
 
 test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu|intel, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is one of:" $$(basename -a test/long/*/) >&2; exit 2; }
-	@$(PREPARE) $(FOR_TESTS) test/long/packages cluster/intel/packages
+	@$(PREPARE) $(FOR_TESTS) test/long/packages cluster/intel/packages cluster/qemu/spice-packages
 	@[[ $$LONG_AREA =~ ^(qemu|intel|simulator|network)$$ ]] || test/machines/root "$$(cluster/package/build)" >/dev/null
 	@if [[ $${LONG_AREA:-qemu} =~ ^(qemu|intel)$$ ]]; then for series in 7.2 10.0; do cluster/qemu/build --series $$series >/dev/null; done; fi
 	@if [[ $${LONG_AREA:-intel} == intel ]]; then cluster/intel/run --prepare; fi
@@ -109,10 +109,12 @@ softroce: ## run CMD='...' on a machine with RDMA devices (soft-RoCE): OUT=folde
 	@cluster/setup cluster/softroce/test-packages
 	@cluster/softroce/run $(if $(OUT),--out '$(OUT)') $(if $(SOFTROCE_COMMAND),-- "$$SOFTROCE_COMMAND",--help)
 
-deb: ## build the Debian package for hosts, with Debian's newest QEMU: prints its path. QEMU's source is put beside it
-	@$(PREPARE) typescript release images
-	@qemu=$$(cluster/qemu/build --newest); deb=$$(cluster/package/build --qemu "$$qemu"); \
-	  source=$$(cluster/package/source "$$deb"); echo "distribute it with $$source" >&2; echo "$$deb"
+deb: ## build the packages for hosts, with Debian's newest QEMUs: prints the path of the .deb. The RPM and QEMU's source are put beside it
+	@grep -qx VERSION_CODENAME=bookworm /etc/os-release || { echo 'falcon: START_FAILED: packages are built on Debian 12, for its glibc: run cluster/package/for-debian bookworm' >&2; exit 1; }
+	@$(PREPARE) typescript release images cluster/package/packages cluster/qemu/spice-packages
+	@for series in 7.2 10.0; do cluster/qemu/build --newest --spice --series $$series >/dev/null; done
+	@deb=$$(cluster/package/build); rpm=$$(cluster/package/rpm "$$deb"); source=$$(cluster/package/source "$$deb"); \
+	  echo "the RPM is $$rpm; distribute both with $$source" >&2; echo "$$deb"
 
 demo: ## kill the primary under a client: SEED= IDLE= KILLS= HOSTS= JSON=1
 	@$(PREPARE) $(FOR_DEMO)
@@ -151,10 +153,6 @@ bench-fabric: ## one-sided writes and commits of each fabric, beside floors: FAB
 
 bench-log: benches ## latency and throughput of the log, beside floors
 	@node dist/bench/log.js
-
-bench-vm: ## Redis in a VM: alone, with one replica, with three
-	@$(PREPARE) typescript benches demo bench/packages
-	@node dist/bench/vm.js
 
 bench-native: ## frames, pages and disk writes at native rates, beside plain QEMU: LOADS= CASES= RUNS= DURATION= AGAINST=
 	@$(PREPARE) $(FOR_BENCH)

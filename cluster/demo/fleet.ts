@@ -89,7 +89,9 @@ class FleetDemo {
 
   async run(): Promise<FleetReport> {
     this.say(`${hosts.length} machines are started`);
-    const deb = execFileSync(join(repositoryRoot, 'cluster/package/build'), { encoding: 'utf8' }).trim();
+    const deb = execFileSync(join(repositoryRoot, 'cluster/package/build'), ['--for-tests'], {
+      encoding: 'utf8',
+    }).trim();
     this.machines = await Machines.start({ names: hosts, deb });
     this.makeBmcs();
     this.makeFleet();

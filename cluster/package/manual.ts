@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { synopsis } from '../../src/cli/command.js';
+import { synopsis } from '../../src/cli/help.js';
 import type { Command } from '../../src/cli/command.js';
 import { loadGroups } from '../../src/cli/commands.js';
 import { exitCodeTable } from '../../src/lib/errors.js';

@@ -48,6 +48,8 @@ export interface MachineOptions {
   readonly libvirt?: boolean;
   /** By name, those with Debian 13 instead of 12, and the package that they have. */
   readonly trixie?: Readonly<Record<string, string>>;
+  /** By name, those that have an RPM instead. */
+  readonly rpm?: Readonly<Record<string, string>>;
 }
 
 /** Why there can be none here; null: there can. */
@@ -68,13 +70,15 @@ export class Machines {
 
   private readonly shared: string | null;
 
-  private constructor({ names, deb, trixie = {}, shared, libvirt = false }: MachineOptions) {
+  private constructor({ names, deb, trixie = {}, rpm = {}, shared, libvirt = false }: MachineOptions) {
     this.names = names;
     this.shared = shared ?? null;
     const common = layersOf('bookworm', deb, libvirt);
-    this.layers = new Map(
-      names.map((name) => [name, name in trixie ? layersOf('trixie', trixie[name]!, libvirt) : common]),
-    );
+    const layersFor = (name: string): string[] => {
+      if (name in trixie) return layersOf('trixie', trixie[name]!, libvirt);
+      return name in rpm ? layersOf('bookworm', rpm[name]!, libvirt) : common;
+    };
+    this.layers = new Map(names.map((name) => [name, layersFor(name)]));
     removeRemains();
     this.folder = mkdtempSync(`${folders}${process.pid}-`);
   }
