@@ -2,7 +2,8 @@
  * An XML tree that remembers what has been read. A reader takes what it understands, and `unread` returns the rest.
  * So a setting that nobody thought of is reported instead of lost.
  */
-import { XMLParser, XMLValidator } from 'fast-xml-parser';
+import { DOMParser } from '@xmldom/xmldom';
+import type { Element } from '@xmldom/xmldom';
 
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
@@ -10,11 +11,6 @@ import { decodeText, readSmallFile } from './document.js';
 import { refuse } from './refusal.js';
 import type { NamedFile } from './unpack.js';
 
-/** A node of fast-xml-parser's ordered output: one key for its name, and one for its attributes. */
-type ParsedNode = Readonly<Record<string, unknown>>;
-
-const attributesKey = ':@';
-const entities: Readonly<Record<string, string>> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" };
 const shownValueMaxChars = 40;
 
 /** Lookups ignore namespace prefixes. */
@@ -29,18 +25,25 @@ export class XmlElement {
   private readonly readAttributes = new Set<string>();
   private state: 'unread' | 'opened' | 'done' = 'unread';
 
-  constructor(node: ParsedNode) {
-    this.tag = tagOf(node);
+  /** Errors: IMAGE_UNUSABLE. `label`: of the document. */
+  constructor(element: Element, label: string, depth = 1) {
+    if (depth > bounds.importXmlMaxDepth)
+      refuse(`${label} cannot be read as XML: it has more than ${bounds.importXmlMaxDepth} nested levels`);
+    this.tag = element.tagName;
     this.name = localName(this.tag);
-    const attributes = Object.entries((node[attributesKey] ?? {}) as Record<string, string>);
-    this.attributes = new Map(
-      attributes
-        .filter(([name]) => !/^xmlns(:|$)/.test(name))
-        .map(([name, value]) => [localName(name), decodeEntities(value)]),
+    const attributes = [...element.attributes].filter(({ name }) => !/^xmlns(:|$)/.test(name));
+    this.attributes = new Map(attributes.map(({ name, value }) => [localName(name), value]));
+    const content = [...element.childNodes];
+    this.elements = content
+      .filter((node): node is Element => node.nodeType === node.ELEMENT_NODE)
+      .map((child) => new XmlElement(child, label, depth + 1));
+    const texts = content.filter(
+      (node) => node.nodeType === node.TEXT_NODE || node.nodeType === node.CDATA_SECTION_NODE,
     );
-    const content = node[this.tag] as readonly ParsedNode[];
-    this.elements = content.filter(isElement).map((child) => new XmlElement(child));
-    this.text = content.map(textOf).join('').trim();
+    this.text = texts
+      .map(({ nodeValue }) => nodeValue)
+      .join('')
+      .trim();
   }
 
   attribute(name: string): string | null {
@@ -117,16 +120,10 @@ export function parseXml(document: string, label: string): XmlElement {
   const text = document.trim();
   if (!text.startsWith('<')) refuse(`${label} is not XML`);
   if (/<!ENTITY/.test(text)) refuse(`${label} declares XML entities, which are not supported`);
-  // The parser takes quadratic time in the length of a tag.
+  // A parser may take quadratic time in the number of a tag's attributes.
   if (text.split('<').some(isOverlongTag))
     refuse(`${label} has a tag of more than ${bounds.importXmlTagMaxChars} characters`);
-  const valid = XMLValidator.validate(text);
-  if (valid !== true)
-    refuse(`${label} is not valid XML: line ${valid.err.line}: ${valid.err.msg.slice(0, 200)}`);
-  const roots = parseNodes(text, label).filter(isElement);
-  const [root] = roots;
-  if (root === undefined || roots.length > 1) refuse(`${label} must have exactly one root element`);
-  return new XmlElement(root);
+  return new XmlElement(rootOf(text, label), label);
 }
 
 /** Errors: IMAGE_UNUSABLE. */
@@ -136,23 +133,27 @@ export function wholeNumber(text: string, what: string): number {
   return Number(text);
 }
 
-function parseNodes(text: string, label: string): ParsedNode[] {
-  const parser = new XMLParser({
-    preserveOrder: true,
-    ignoreAttributes: false,
-    attributeNamePrefix: '',
-    ignoreDeclaration: true,
-    ignorePiTags: true,
-    parseTagValue: false,
-    trimValues: false,
-    processEntities: false,
-    cdataPropName: '#cdata',
-    maxNestedTags: bounds.importXmlMaxDepth,
-  });
+/** Errors: IMAGE_UNUSABLE. */
+function rootOf(text: string, label: string): Element {
+  // Descriptors that were edited by hand use prefixes without declaring them, and lookups ignore prefixes anyway.
+  const prefixes = new Set(text.match(/(?<=[<\s])[A-Za-z_][\w.-]{0,63}(?=:)/g));
+  const xmlns = Object.fromEntries(
+    [...prefixes].filter((name) => !/^xml/.test(name)).map((name) => [name, 'urn:any']),
+  );
+  let complaint: string | null = null;
+  const onError = (
+    _level: string,
+    message: string,
+    { locator }: { locator?: { lineNumber?: number } },
+  ): void => {
+    if (/^(entity not (found|matching)|EntityRef|Unicode replacement)/.test(message)) return;
+    complaint ??= `line ${locator?.lineNumber ?? 1}: ${message.slice(0, 200)}`;
+    throw new Error(complaint);
+  };
   try {
-    return parser.parse(text) as ParsedNode[];
+    return new DOMParser({ onError, xmlns }).parseFromString(text, 'text/xml').documentElement!;
   } catch (error) {
-    refuse(`${label} cannot be read as XML: ${messageOf(error)}`, error);
+    refuse(`${label} is not valid XML: ${complaint ?? messageOf(error)}`, error);
   }
 }
 
@@ -165,29 +166,8 @@ function isOverlongTag(piece: string): boolean {
     .includes('>');
 }
 
-function tagOf(node: ParsedNode): string {
-  return Object.keys(node).find((key) => key !== attributesKey) ?? '#text';
-}
-
-function isElement(node: ParsedNode): boolean {
-  return !tagOf(node).startsWith('#');
-}
-
-function textOf(node: ParsedNode): string {
-  const { '#text': text, '#cdata': literal } = node as { '#text'?: string; '#cdata'?: { '#text': string }[] };
-  return literal?.map((part) => part['#text']).join('') ?? decodeEntities(text ?? '');
-}
-
 function localName(name: string): string {
   return name.slice(name.indexOf(':') + 1);
-}
-
-function decodeEntities(text: string): string {
-  return text.replaceAll(/&(amp|lt|gt|quot|apos|#\d{1,7}|#x[\da-fA-F]{1,6});/g, (whole, name: string) => {
-    if (!name.startsWith('#')) return entities[name] ?? whole;
-    const code = Number(name.startsWith('#x') ? `0${name.slice(1)}` : name.slice(1));
-    return code > 0 && code <= 0x10ffff ? String.fromCodePoint(code) : whole;
-  });
 }
 
 /** A display's password must not reach the terminal. */
