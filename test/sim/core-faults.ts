@@ -17,8 +17,8 @@ export interface CoreFault {
   readonly finds: RegExp;
 }
 
-const rollback = /P11: \d serves without \d+ of \d+ acknowledged records/;
-const outage = /P10: \d tolerated hosts died, and clients are not served/;
+const rollback = /no rollback: \d serves without \d+ of \d+ acknowledged records/;
+const outage = /lossless failover: \d tolerated hosts died, and clients are not served/;
 
 const passive = { backups: 'passive' } as const;
 
@@ -77,7 +77,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: "node !== self && standing === 'in-sync'",
     wrong: "node !== self && standing !== 'unreachable'",
     episode: { mishap: 'backups crash', deaths: 'none' },
-    finds: /P10: the VM was booted on \d, and lost its connections/,
+    finds: /lossless failover: the VM was booted on \d, and lost its connections/,
   },
   {
     name: 'the verdict counts the votes of dead hosts',
@@ -141,7 +141,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: 'impairmentOf(member) === least',
     wrong: 'true',
     episode: { gray: 'LAN link does not transmit', victim: 'primary' },
-    finds: /P13: .* the primary is not replaced/,
+    finds: /fault isolation: .* the primary is not replaced/,
   },
   {
     name: "the verdict ignores a member's faults",
@@ -149,7 +149,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: 'causeOf(member.report?.faults ?? [])',
     wrong: 'undefined',
     episode: { gray: 'LAN link is down', victim: 'backup' },
-    finds: /P12: .* the verdict does not name it/,
+    finds: /automatic recovery: .* the verdict does not name it/,
   },
   {
     name: 'only the disk that served last may boot',
@@ -157,7 +157,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: 'entry?.bootable === true',
     wrong: 'false',
     episode: { mishap: 'host is lost after a clean stop', deaths: 'none' },
-    finds: /P12/,
+    finds: /automatic recovery/,
   },
   {
     name: 'a failed test of the checkpoint is no fault',
@@ -248,7 +248,7 @@ export const coreFaults: readonly CoreFault[] = [
     also: { module: 'rank', right: "set === 'out' ? unproven : 'last-resort'", wrong: "'last-resort'" },
     episode: { daemons: 'only a stale guest outlives its daemon' },
     world: { ...passive, witness: true },
-    finds: /P11|a copy counted before it was one/,
+    finds: /no rollback|a copy counted before it was one/,
   },
   {
     name: 'a guest serves without its mark',
@@ -257,6 +257,6 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { daemons: 'all daemons crash' },
     world: passive,
-    finds: /P10: the VM was booted/,
+    finds: /lossless failover: the VM was booted/,
   },
 ];

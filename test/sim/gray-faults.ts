@@ -1,7 +1,7 @@
 /**
  * Faults of a host that does not die, and the liveness checker for them. It knows nothing of how they are detected.
  *
- * P13: a fault of one host does not keep the VM from serving. P12: with that fault still there, as many further hosts
+ * Fault isolation: a fault of one host does not keep the VM from serving. Automatic recovery: with that fault still there, as many further hosts
  * may fail as the primary reports, and clients are served again without an operator.
  */
 import type { TransferOutcome } from '../../src/engine/members/handover.js';
@@ -92,10 +92,17 @@ export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promi
   };
   if (!hasEnded()) await drill.until('an earlier fault does not end', hasEnded);
   const startMs = drill.nowMs;
-  if (led) assert(await drill.pass(replacedMs, replaced), `P13: ${name}, and the primary is not replaced`);
+  if (led)
+    assert(
+      await drill.pass(replacedMs, replaced),
+      `fault isolation: ${name}, and the primary is not replaced`,
+    );
   const leftMs = Math.max(startMs + limits.namedMs - drill.nowMs, limits.verdictMs);
-  assert(await drill.pass(leftMs, named), `P12: ${name} on ${node.id}, and the verdict does not name it`);
-  await drill.served(`P13: ${name} on ${node.id}, and clients are not served`);
+  assert(
+    await drill.pass(leftMs, named),
+    `automatic recovery: ${name} on ${node.id}, and the verdict does not name it`,
+  );
+  await drill.served(`fault isolation: ${name} on ${node.id}, and clients are not served`);
 }
 
 /** Takes the verdict at its word: kills the hosts that the VM needs most. */
@@ -106,7 +113,9 @@ export async function spendTolerance(drill: Drill, faulty: readonly SimNode[]): 
   const victims = healthy.sort((a, b) => Number(engine.isPrimary(b)) - Number(engine.isPrimary(a)));
   for (const node of victims.slice(0, count)) drill.killSilently(node);
   drill.toleratedDeaths += count;
-  await drill.served(`P12: ${count} tolerated hosts died beside a gray fault, and clients are not served`);
+  await drill.served(
+    `automatic recovery: ${count} tolerated hosts died beside a gray fault, and clients are not served`,
+  );
 }
 
 /** Ends the faults of these hosts, and of the links between them. */
@@ -139,7 +148,10 @@ export async function backupsLoseEachOther(drill: Drill): Promise<void> {
     let outcome: TransferOutcome | undefined;
     void drill.judge.server?.engine?.plannedTransfer(node.id).then((one) => (outcome = one));
     await drill.until('a transfer has no outcome', () => outcome !== undefined);
-    assert(outcome?.ok === false, `P12: leadership is transferred to ${node.id}, which is not ready`);
+    assert(
+      outcome?.ok === false,
+      `automatic recovery: leadership is transferred to ${node.id}, which is not ready`,
+    );
   }
   await spendTolerance(drill, [from!]);
   mend(drill);
@@ -154,7 +166,7 @@ export async function failoverWithoutNic(drill: Drill): Promise<void> {
   await drill.until('protection does not return', () => drill.tolerated > 0);
   drill.killSilently(primary);
   await drill.until(
-    'P13: the guest takes no input, and the failover does not end',
+    'fault isolation: the guest takes no input, and the failover does not end',
     () => judge.server !== null,
   );
   mend(drill);

@@ -142,7 +142,7 @@ export class Ledger {
   private receive(port: number, text: string): void {
     const client = this.clients.find((one) => one.port === port);
     if (text === '' && client?.mayReset === true) return this.reopen(client);
-    assert(text !== '', `P10: the connection from port ${port} was reset`);
+    assert(text !== '', `lossless failover: the connection from port ${port} was reset`);
     assert(client?.request != null, `port ${port} gets the reply ${text} to no request`);
     const { verb, number } = client.request;
     const value = Number(text.slice(2));
@@ -150,7 +150,10 @@ export class Ledger {
     client.replies++;
     if (verb === 'get') {
       const known = this.acknowledged.get(number);
-      assert(value === known, `P11: record ${number} was acknowledged as ${known}, and reads ${value}`);
+      assert(
+        value === known,
+        `no rollback: record ${number} was acknowledged as ${known}, and reads ${value}`,
+      );
       return;
     }
     assert(verb === 'draw' ? value > 0 : value === number, `${verb} ${number} gets the reply ${text}`);

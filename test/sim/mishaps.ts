@@ -21,18 +21,18 @@ function victimOf(drill: Drill, among = drill.alive): SimNode {
   return primary !== undefined && drill.random.chance(0.4) ? primary : drill.random.pick(among);
 }
 
-/** P10: as many hosts die as the primary says may, and the others must serve on. */
+/** Lossless failover: as many hosts die as the primary says may, and the others must serve on. */
 export async function killTolerated(drill: Drill): Promise<void> {
   const count = drill.tolerated;
   for (let killed = 0; killed < count; killed++) drill.killSilently(victimOf(drill));
   drill.toleratedDeaths += count;
   if (drill.ledger.quiet) await drill.pass(2 * watchfulGuard.silentMs);
-  await drill.served(`P10: ${count} tolerated hosts died, and clients are not served`);
+  await drill.served(`lossless failover: ${count} tolerated hosts died, and clients are not served`);
   // A host that lost its power cannot know what reached its disk.
   drill.judge.expectIncremental(null);
 }
 
-/** P11: any hosts die, whatever is tolerated, and come back in any order. */
+/** No rollback: any hosts die, whatever is tolerated, and come back in any order. */
 export async function killAny(drill: Drill): Promise<void> {
   const { random, world } = drill;
   drill.judge.allowBoot();
@@ -90,7 +90,7 @@ async function backupFallsBehind(drill: Drill): Promise<void> {
   await drill.served();
   await drill.until('protection does not return', () => drill.tolerated > 0);
   drill.killSilently(drill.judge.server!);
-  await drill.served('P10: a tolerated host died, and clients are not served');
+  await drill.served('lossless failover: a tolerated host died, and clients are not served');
 }
 
 async function partition(drill: Drill): Promise<void> {
@@ -146,7 +146,7 @@ async function backupResets(drill: Drill): Promise<void> {
 async function guestCrashes(drill: Drill): Promise<void> {
   drill.fault();
   victimOf(drill, drill.hosts).guest?.endByItself();
-  await drill.served('P10: one guest crashed, and clients are not served');
+  await drill.served('lossless failover: one guest crashed, and clients are not served');
 }
 
 async function serviceHangs(drill: Drill): Promise<void> {
@@ -165,7 +165,7 @@ async function serviceHangs(drill: Drill): Promise<void> {
 async function hostIsReplaced(drill: Drill): Promise<void> {
   const node = victimOf(drill);
   drill.killSilently(node);
-  await drill.served('P10: a tolerated host died, and clients are not served');
+  await drill.served('lossless failover: a tolerated host died, and clients are not served');
   await replaceMember(drill, node);
 }
 
@@ -173,7 +173,7 @@ async function hostIsReplaced(drill: Drill): Promise<void> {
 async function bootWithout(drill: Drill, away: SimNode, what: string): Promise<void> {
   drill.judge.expectIncremental(null);
   for (const node of drill.world.seated) if (node !== away && !node.alive) drill.start(node);
-  await drill.served(`P12: ${what}, and the VM does not come back`);
+  await drill.served(`automatic recovery: ${what}, and the VM does not come back`);
 }
 
 /** All hosts lose power, and the primary's stays away. */

@@ -86,7 +86,7 @@ export class OutputRule {
     this.read();
     assert(
       this.inSync === null || this.knows(node),
-      `P11: a member out of the in-sync set serves: ${node.id} has frame ${this.copiedAt[node.id]}, clients know of ${this.known.get(node.bootOp)}`,
+      `no rollback: a member out of the in-sync set serves: ${node.id} has frame ${this.copiedAt[node.id]}, clients know of ${this.known.get(node.bootOp)}`,
     );
   }
 

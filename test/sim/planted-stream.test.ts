@@ -25,7 +25,7 @@ interface Fault {
 
 const seedsMax = 30;
 
-const rollback = /P11: \d serves without \d+ of \d+ acknowledged records/;
+const rollback = /no rollback: \d serves without \d+ of \d+ acknowledged records/;
 const partlySent = streamSteps.find(({ name }) => name === 'epoch: partly sent')!;
 const released = streamSteps.find(({ name }) => name === 'epoch: released')!;
 

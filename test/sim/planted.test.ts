@@ -49,7 +49,7 @@ const faults: readonly Fault[] = [
   },
   {
     name: 'a member is elected that is out of the in-sync set',
-    finds: /^P11: a member out of the in-sync set serves/,
+    finds: /^no rollback: a member out of the in-sync set serves/,
     plant: () => exchange(InSyncSet.prototype, 'membership', () => () => 'in'),
     // Where guests answer alike, one that is out of the set knows as much.
     modes: ['synchronised'],

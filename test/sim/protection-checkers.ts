@@ -1,8 +1,8 @@
 /**
  * Outside checkers for a VM with a disk. They look at gates, disk images, the committed log and what clients were told.
  *
- * P10: if the primary reports that it tolerates n failures, any n hosts may die, and no write or connection is lost.
- * P11: the VM never goes back to an older state without an operator's word.
+ * Lossless failover: if the primary reports that it tolerates n failures, any n hosts may die, and no write or connection is lost.
+ * No rollback: the VM never goes back to an older state without an operator's word.
  */
 import { assert } from '../../src/lib/assert.js';
 import { sessionsOf } from './engine.js';
@@ -77,7 +77,7 @@ export class ProtectionCheckers {
     const { length } = this.ledger.missingFrom(this.imageOf(node));
     assert(
       length === 0,
-      `P11: ${node.id} serves without ${length} of ${this.ledger.acknowledged.size} acknowledged records`,
+      `no rollback: ${node.id} serves without ${length} of ${this.ledger.acknowledged.size} acknowledged records`,
     );
   }
 
@@ -98,8 +98,11 @@ export class ProtectionCheckers {
       assert(this.boot !== 'required', `a reset is a reboot: ${node.id} serves a guest from before it`);
       return;
     }
-    assert(node.bootOp > this.bootOp, `P11: ${node.id} serves a guest of an earlier boot`);
-    assert(this.boot !== 'forbidden', `P10: the VM was booted on ${node.id}, and lost its connections`);
+    assert(node.bootOp > this.bootOp, `no rollback: ${node.id} serves a guest of an earlier boot`);
+    assert(
+      this.boot !== 'forbidden',
+      `lossless failover: the VM was booted on ${node.id}, and lost its connections`,
+    );
     if (this.boot === 'required') this.boot = 'forbidden';
     this.bootOp = node.bootOp;
     this.boots++;

@@ -1,7 +1,7 @@
 /**
  * One cause that strikes every member, and ends on each at a different moment. The checker knows nothing of detection.
  *
- * P15: afterwards the same boot of the guest serves, over the same connections and without an operator. Meanwhile no daemon
+ * No worse than plain QEMU: afterwards the same boot of the guest serves, over the same connections and without an operator. Meanwhile no daemon
  * exits, and no in-sync guest is discarded unless another member has served since the fault struck it.
  */
 import { assert } from '../../src/lib/assert.js';
@@ -65,7 +65,7 @@ class KeptGuests {
         else
           assert(
             node.guest?.ramPath === ramPath,
-            `P15: the guest of ${node.id} ends before another has served`,
+            `no worse than plain QEMU: the guest of ${node.id} ends before another has served`,
           );
       }
       return false;
@@ -134,6 +134,9 @@ export async function sharedFault(drill: Drill, name: SharedName, forMs: number)
     ? switchReturnsLast(drill, primary, forMs)
     : strikeAll(drill, faults[name].strike, forMs));
   drill.fault();
-  await drill.served(`P15: ${name} on all hosts has ended, and clients are not served`);
-  assert((await drill.primary()).bootOp === bootOp, `P15: ${name} on all hosts, and the VM was rebooted`);
+  await drill.served(`no worse than plain QEMU: ${name} on all hosts has ended, and clients are not served`);
+  assert(
+    (await drill.primary()).bootOp === bootOp,
+    `no worse than plain QEMU: ${name} on all hosts, and the VM was rebooted`,
+  );
 }

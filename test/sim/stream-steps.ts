@@ -177,5 +177,5 @@ export async function killAtStep(drill: Drill, step: StreamStep, victim: Victim)
   const backup = isPrimary(concerned) ? drill.random.pick(others) : concerned;
   drill.killSilently(victim === 'primary' ? drill.hosts.find(isPrimary)! : backup);
   drill.toleratedDeaths++;
-  await drill.served(`P10: the ${victim} died at "${step.name}", and clients are not served`);
+  await drill.served(`lossless failover: the ${victim} died at "${step.name}", and clients are not served`);
 }
