@@ -27,7 +27,7 @@ const problemTexts: Readonly<Partial<Record<MemberStanding, string>>> = {
   syncing: 'not synced yet',
   faulty: 'its guest is faulty',
   'no-guest': 'it has no guest',
-  unreachable: 'the primary does not hear it',
+  unreachable: 'the primary cannot reach it',
 };
 
 /** `verdictSource`: the status that has the primary's verdict; null: there is none. */

@@ -121,7 +121,7 @@ t.test('a VM that does not serve', (t) => {
       { primary: null, standings: { h2: 'unreachable', h3: 'unreachable' } },
       { h2: 'HOST_UNREACHABLE', h3: 'DAEMON_UNREACHABLE' },
     ),
-    'DOWN: h1 has no primary, and an election needs a majority; h2 and h3 are unreachable. ' +
+    'DOWN: no host serves: electing a primary needs 2 of the 3 members; h2 and h3 are unreachable. ' +
       'Run: falcon up /db --node h3 --no-wait && falcon up /db --node h2 --no-wait',
   );
   t.end();

@@ -19,7 +19,7 @@ void t.test('a row for each host', (t) => {
     'NODE  ROLE     IN SYNC  READY  GUEST    PROBLEM',
     'h1    primary  yes      yes    running  -',
     'h2    backup   no       yes    running  -',
-    'h3    backup   no       no     running  the primary does not hear it',
+    'h3    backup   no       no     running  the primary cannot reach it',
   ]);
   t.end();
 });

@@ -121,7 +121,7 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
     const reason = [cause, ...rows.flatMap(endLines)].join('; ');
     return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
   }
-  const cause = `${node} has no primary, and an election needs a majority${because(away)}`;
+  const cause = `no host serves: electing a primary needs ${majorityOf(rows.length)} of the ${rows.length} members${because(away)}`;
   const reason = [cause, ...slowdownTexts(answered(rows))].join('; ');
   return { state: 'DOWN', reason, remedy: repair(place, rows, away) ?? watch(place) };
 }
