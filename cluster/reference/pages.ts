@@ -2,16 +2,20 @@
 import { adminRequests } from '../../src/api/admin/admin-requests.js';
 import { configSchema } from '../../src/api/config/config.js';
 import type { RequestTable } from '../../src/api/admin/request-table.js';
-import { optionHelp, optionLabel, synopsis } from '../../src/cli/command.js';
 import type { Command } from '../../src/cli/command.js';
 import { loadGroups } from '../../src/cli/commands.js';
+import { optionHelp, optionLabel, sentence, synopsis } from '../../src/cli/help.js';
+import { examples } from '../../src/cli/examples.js';
+import { unreadyTexts } from '../../src/health/faults.js';
+import type { UnreadyCode } from '../../src/health/faults.js';
 import { hostRequests } from '../../src/hosts/host-requests.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { errorTable, exitCodeTable } from '../../src/lib/errors.js';
 import type { ErrorCode } from '../../src/lib/errors.js';
+import { remedies } from '../../src/lib/remedies.js';
+import { readinessRemedies } from '../../src/operations/check/readiness-findings.js';
 import { fieldHead, fieldRow, fieldsOf } from './fields.js';
 import { block, code, escaped, page, table } from './markdown.js';
-import { remedies } from './remedies.js';
 
 /** By their paths in the repository. */
 export async function referencePages(): Promise<Record<string, string>> {
@@ -46,8 +50,10 @@ function commandSection(command: Command): string[] {
   const runs = command.about.match(/(?:^ .*\n?)+|(?:^\S.*\n?)+/gm) ?? [];
   return [
     `### falcon ${command.name}`,
+    escaped(sentence(command.summary)),
     block([`${synopsis(command)} [options]`]),
     ...runs.map((run) => run.trimEnd()).map((run) => (run.startsWith(' ') ? block([run]) : escaped(run))),
+    ...(examples[command.name] === undefined ? [] : [block([...examples[command.name]!])]),
     ...(rows.length === 0 ? [] : [table(['Option', 'Meaning'], rows)]),
   ];
 }
@@ -77,7 +83,7 @@ function errorsPage(): string {
   const codes = (Object.keys(errorTable) as ErrorCode[]).sort();
   return page('Errors', [
     'An error is one line, `falcon: CODE: message: detail`. Scripts may rely on the code and the exit code, but not on the text. ' +
-      "Some codes appear only in a daemon's log, in `falcon status` or in `falcon events`.",
+      "Some codes appear only in a daemon's log, in `falcon status` or in `falcon events`. `falcon help CODE` prints a code's row.",
     '## Exit codes',
     table(
       ['Exit', 'Meaning'],
@@ -87,6 +93,18 @@ function errorsPage(): string {
     table(
       ['Code', 'Exit', 'Message', 'Remedy'],
       codes.map((name) => [code(name), String(errorTable[name].exit), errorTable[name].text, remedies[name]]),
+    ),
+    '## Readiness codes',
+    'They say why a running member does not count for protection. `falcon status` and `falcon health --json` show them.',
+    table(
+      ['Code', 'Cause', 'Remedy'],
+      (Object.keys(unreadyTexts) as UnreadyCode[])
+        .sort()
+        .map((name) => [
+          code(name),
+          sentence(unreadyTexts[name]),
+          escaped(sentence(readinessRemedies[name])),
+        ]),
     ),
   ]);
 }

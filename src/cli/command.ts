@@ -1,13 +1,12 @@
-/** What a verb of the command line is, how its arguments are read, and how its help is written. */
+/** What a verb of the command line is, and how its arguments are read. */
 import { parseArgs } from 'node:util';
 
-import { exitCodeTable, FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../lib/errors.js';
 import type { Output } from '../operations/output.js';
-import { aligned } from './columns.js';
 
 export type { Output };
 
-interface OptionSpec {
+export interface OptionSpec {
   readonly type: 'boolean' | 'string';
   /** May be given several times. */
   readonly multiple?: true;
@@ -128,57 +127,6 @@ export function parseCommandLine(
   return { directory, options: new Options(command, { ...values, ...more }, Object.keys(given)) };
 }
 
-/** How a command is written, without its options. */
-export function synopsis(
-  { name, placeless, place, operand, repeatsOperand }: Command,
-  program = 'falcon',
-): string {
-  const directory = placeless === true ? '' : place === undefined ? 'DIR' : '[DIR]';
-  const operands = repeatsOperand === true ? `${operand}...` : (operand ?? '');
-  return [program, name, directory, operands].filter((word) => word !== '').join(' ');
-}
-
-export function commandHelp(command: Command, program = 'falcon'): string {
-  const rows = Object.entries(command.options).map(
-    ([name, spec]) => [optionLabel(name, spec), optionHelp(spec)] as const,
-  );
-  const lines = [
-    `Usage: ${synopsis(command, program)} [options]`,
-    '',
-    command.about,
-    '',
-    'Options:',
-    ...columns([...rows, ['-h, --help', 'show this text']]),
-  ];
-  return lines.join('\n');
-}
-
-export function overview(
-  groups: readonly { readonly title: string; readonly commands: readonly Command[] }[],
-): string {
-  const width = Math.max(...groups.flatMap(({ commands }) => commands.map(({ name }) => name.length)));
-  return [
-    'Usage: falcon COMMAND DIR [options]',
-    '',
-    'Keeps a virtual machine serving its clients when the host under it dies. DIR is a cluster directory,',
-    'or the name of a VM that falcon list shows.',
-    '',
-    ...groups.flatMap(({ title, commands }) => [
-      `${title}:`,
-      ...columns(commands.map(({ name, summary }) => [name.padEnd(width), summary] as const)),
-      '',
-    ]),
-    'Options:',
-    ...columns([
-      ['-h, --help', 'show this text; falcon help COMMAND describes one command'],
-      ['--version', 'show the version'],
-    ]),
-    '',
-    'Exit codes:',
-    ...columns(exitCodeTable.map(([code, meaning]) => [String(code), meaning] as const)),
-  ].join('\n');
-}
-
 function usage(command: Command, what: string): FalconError {
   const help = command.name === '' ? '--help' : `falcon ${command.name} --help`;
   return new FalconError('USAGE', `${what} (${help} lists what there is)`);
@@ -189,21 +137,7 @@ function checkChoice(command: Command, name: string, spec: OptionSpec, value: un
   throw usage(command, `--${name} must be ${spec.choices.join(' or ')}, not ${JSON.stringify(value)}`);
 }
 
-export function optionLabel(name: string, spec: OptionSpec): string {
-  if (spec.type === 'boolean') return `--${name}`;
-  return `--${name} ${spec.choices?.join('|') ?? spec.value ?? 'VALUE'}`;
-}
-
-export function optionHelp(spec: OptionSpec): string {
-  return spec.fallback === undefined || spec.fallback === '' ? spec.help : `${spec.help} [${spec.fallback}]`;
-}
-
 /** Node's own messages go on to explain; one sentence is enough here. */
 function firstSentence(message: string): string {
   return (message.split(/\. |\n/)[0] ?? message).replace(/\.$/, '');
-}
-
-/** Two aligned columns. */
-function columns(rows: readonly (readonly [left: string, right: string])[]): string[] {
-  return aligned(rows.map((row) => ['', ...row]));
 }

@@ -4,8 +4,9 @@ import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { repositoryRoot } from '../lib/root.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
-import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
+import { helpRequested, parseCommandLine } from './command.js';
 import { commandNames, loadCommand, loadGroups } from './commands.js';
+import { commandHelp, overview } from './help.js';
 import { terminalOutput } from './terminal.js';
 import { printVersion } from './version.js';
 
@@ -33,8 +34,7 @@ async function main(given: readonly string[]): Promise<number> {
   }
   const verb = args.slice(0, words).join(' ');
   const rest = args.slice(words);
-  if (!commandNames.includes(verb))
-    throw new FalconError('USAGE', `no command ${JSON.stringify(verb)} (falcon --help lists them)`);
+  if (!commandNames.includes(verb)) return explain(verb, given[0] === 'help');
   const command = await loadCommand(verb);
   let parsed;
   try {
@@ -57,14 +57,26 @@ async function main(given: readonly string[]): Promise<number> {
   return code;
 }
 
+/** A word that is no command. After `falcon help` it may be a code. Errors: USAGE. */
+async function explain(word: string, afterHelp: boolean): Promise<number> {
+  const text = afterHelp ? (await import('./code-help.js')).codeHelp(word) : null;
+  if (text === null)
+    throw new FalconError('USAGE', `no command ${JSON.stringify(word)} (falcon --help lists them)`);
+  output.out(text);
+  return exitCodes.ok;
+}
+
 // A reader that closes the pipe early (`falcon status | head -1`) is no error.
 process.stdout.on('error', () => process.exit(process.exitCode ?? exitCodes.ok));
 
 try {
   process.exitCode = await main(process.argv.slice(2));
 } catch (error) {
+  const { code, exit } = asFalconError(error);
   output.say(formatError(error));
-  process.exitCode = asFalconError(error).exit;
+  // Scripts and other hosts take the last line for the error.
+  if (process.stderr.isTTY && code !== 'USAGE') output.say(`For the remedy, run: falcon help ${code}`);
+  process.exitCode = exit;
 } finally {
   output.meter?.(null);
 }

@@ -19,9 +19,9 @@ const upper = '[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)*';
 
 const table = join(repositoryRoot, 'src/lib/errors.ts');
 
-/** The reference names every code, and uses none. */
+/** The remedies and the reference name every code, and use none. */
 const users = sourceFiles(['src', 'native', 'cluster']).filter(
-  (path) => path !== table && !path.includes('/cluster/reference/'),
+  (path) => path !== table && !/\/(cluster\/reference\/|lib\/remedies\.ts)/.test(path),
 );
 
 /** Where a code is written down, by language. */

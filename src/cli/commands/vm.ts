@@ -11,7 +11,9 @@ import { describeDisks, describeGuest, init } from './init.js';
 
 /** What a VM is made of; where its replicas go is the fleet's affair. */
 const newVmOptions = Object.fromEntries(
-  Object.entries(init.options).filter(([name]) => !['hosts', 'vm', 'host', 'witness', 'name'].includes(name)),
+  Object.entries(init.options)
+    .filter(([name]) => !['hosts', 'vm', 'host', 'witness', 'name'].includes(name))
+    .map(([name, spec]) => [name, { ...spec, help: spec.help.replace(/^with --host: /, '') }]),
 );
 
 export const vmAdd: Command = {

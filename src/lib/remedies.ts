@@ -1,5 +1,5 @@
-/** What an operator does about each error code, for docs/reference/errors.md. */
-import type { ErrorCode } from '../../src/lib/errors.js';
+/** What an operator does about each error code, for `falcon help CODE` and docs/reference/errors.md. Links start from that page. */
+import type { ErrorCode } from './errors.js';
 
 const bug = "This is a bug in Falcon. Report it with the daemon's log.";
 const retried =
@@ -17,7 +17,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   BACKUP_INVALID:
     'Copy all files of the backup again, or restore another backup. `falcon restore --salvage` restores what can be read.',
   BACKUP_REFUSED:
-    'A backup needs a running VM with disks, a target that does not exist, and no other backup in progress.',
+    'A backup needs a VM with disks, a target that does not exist, and no other backup in progress.',
   BOOT_REFUSED:
     '`falcon boot` applies only while a majority runs and the VM waits for a member. Check `falcon status`.',
   CHANGE_ABANDONED: 'A member did not respond in time, and nothing changed. Bring all members up and retry.',
@@ -174,10 +174,10 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   VERSION_MISMATCH:
     '[Upgrade](../operating/upgrade.md) through a release that both sides support, or stop the cluster, upgrade all hosts and start it.',
   VM_LINK: "Check that `vm.qemu` is the QEMU of this release, and read `qemu.log` in the node's directory.",
-  WAL_FAILED: `Repair the log's disk, then run \`falcon up --node\`. ${replace}`,
+  WAL_FAILED: `Repair the log's disk. A running replica retries by itself; otherwise run \`falcon up --node\`. ${replace}`,
   WAL_FOREIGN: "Put this node's own directory back, or replace the member with `falcon member replace`.",
   WAL_FULL:
-    "Free space on the log's disk without deleting log files, then run `falcon up --node`. `log.retainBytes` bounds the log.",
+    "Free space on the log's disk without deleting log files. A running replica retries by itself; otherwise run `falcon up --node`. `log.retainBytes` bounds the log.",
   WAL_OPEN: "Check that the node's `wal` directory is mounted and writable.",
   WAL_READ: `Check the log's disk. ${replace}`,
   WAL_RELEASED:

@@ -1,0 +1,35 @@
+/** `falcon help CODE`: the cause and the remedy of an error or readiness code. */
+import { posix } from 'node:path';
+
+import { unreadyTexts } from '../health/faults.js';
+import type { UnreadyCode } from '../health/faults.js';
+import { errorTable, exitCodeTable, isErrorCode } from '../lib/errors.js';
+import { remedies } from '../lib/remedies.js';
+import { readinessRemedies } from '../operations/check/readiness-findings.js';
+import { sentence, wrapped } from './help.js';
+
+/** null: there is no such code. */
+export function codeHelp(given: string): string | null {
+  const code = given.toUpperCase().replace(/:$/, '');
+  if (Object.hasOwn(unreadyTexts, code)) {
+    const cause = `A running member does not count for protection: ${unreadyTexts[code as UnreadyCode]}`;
+    return lines(code, { Cause: cause, Remedy: readinessRemedies[code as UnreadyCode] });
+  }
+  if (!isErrorCode(code)) return null;
+  const { text, exit } = errorTable[code];
+  const meaning = exitCodeTable.find(([one]) => one === exit)?.[1];
+  return lines(code, { Cause: text, Remedy: withoutLinks(remedies[code]), Exit: `${exit}: ${meaning}` });
+}
+
+function lines(code: string, fields: Readonly<Record<string, string>>): string {
+  const head = (name: string): string => `${name}:`.padEnd('Remedy: '.length);
+  const rows = Object.entries(fields).flatMap(([name, text]) => wrapped(sentence(text), head(name)));
+  return [code, '', ...rows].join('\n');
+}
+
+function withoutLinks(markdown: string): string {
+  return markdown.replaceAll(
+    /\[([^\]]*)\]\(([^)#]*)[^)]*\)/g,
+    (_link, text: string, page: string) => `${text} (${posix.join('docs/reference', page)})`,
+  );
+}
