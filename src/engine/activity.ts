@@ -1,4 +1,6 @@
-/** What a replica reports of its own work, for the journal and the metrics. Nothing is decided by it. */
+/**
+ * Events that a replica reports about itself, for the journal and the metrics. No decision depends on them.
+ */
 import type { Milliseconds, NodeId, Role } from '../consensus/types.js';
 import type { TransferRecord } from '../transfer/types.js';
 import type { View } from '../wire/viewstamp.js';
@@ -6,7 +8,7 @@ import type { View } from '../wire/viewstamp.js';
 export type ElectionCause =
   /** This replica has known no primary since it started. */
   | { readonly type: 'startup' }
-  /** The primary asked this replica to stand. */
+  /** The primary asked this replica to start an election, for a leadership transfer. */
   | { readonly type: 'transfer'; readonly from: NodeId }
   /** The primary's heartbeats stopped. */
   | { readonly type: 'timeout'; readonly of: NodeId }
@@ -15,10 +17,10 @@ export type ElectionCause =
 
 export type Activity =
   | { readonly type: 'candidate' }
-  /** `durationMs`: since this replica last had a primary, or started. */
+  /** `durationMs`: the time since this replica last had a primary, or since it started. */
   | { readonly type: 'elected'; readonly cause: ElectionCause; readonly durationMs: Milliseconds }
   | { readonly type: 'stepped-down'; readonly reason: string }
-  /** A state transfer from this replica has ended. */
+  /** A resync with this replica as its source has ended. */
   | { readonly type: 'session'; readonly record: TransferRecord };
 
 /** Turns changes of role into elections with a cause and a duration. */
@@ -39,7 +41,9 @@ export class ElectionWatch {
     this.lastLedAt = at;
   }
 
-  /** The primary of `view` has sent TimeoutNow. */
+  /**
+   * Records that the primary of `view` has sent `timeout-now`, which asks this replica to start an election.
+   */
   invite(from: NodeId, view: View): void {
     this.invited = { from, view };
   }

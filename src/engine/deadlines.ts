@@ -1,4 +1,7 @@
-/** The engine's deadlines that cover fsyncs or round trips, and how many in a row each covers. */
+/**
+ * Lengthens the engine's deadlines on slow storage and slow links. Each deadline grows by the number of
+ * consecutive fsyncs or round trips that it has to cover.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { EngineOptions } from './types.js';
@@ -6,10 +9,15 @@ import type { StorageLatency } from './members/storage-latency.js';
 
 export type FsyncTimes = Readonly<Pick<StorageLatency, 'ownMs' | 'slowestMs'>>;
 
-/** A commit, then a record and two copies of the configuration, each with its directory. */
+/**
+ * One commit, then a record and two configuration files, each of which also needs an fsync of its directory.
+ */
 const fsyncsPerChange = 8;
 
-/** `options`, with deadlines that follow `latency` and `roundTripMs`. They have to be read at each use. */
+/**
+ * Returns `options` with deadlines that grow with `latency` and `roundTripMs`. These deadlines are getters,
+ * so read them at each use.
+ */
 export function withLatencies(
   options: EngineOptions,
   latency: FsyncTimes,
@@ -17,7 +25,7 @@ export function withLatencies(
 ): EngineOptions & { readonly ackSilenceMs: Milliseconds } {
   const own = (): Milliseconds => latency.ownMs;
   const slowest = (): Milliseconds => latency.slowestMs;
-  // A target commits the vm-sync, and writes its staged pages, its journal, its images and its note.
+  // A resync's target commits the vm-sync, and writes its staged pages, journal, images and disk note.
   const session = { failingMs: 10, offerWaitMs: 10, progressWaitMs: 10, confirmWaitMs: 10, pauseMaxMs: 4 };
   const core = lengthened({ ...options.transfer.core, roundLatencyMs: 0 }, session, slowest);
   // A round exchanges digests and pages, for the memory and for each changed part of the disks.
@@ -27,7 +35,8 @@ export function withLatencies(
     ...options,
     transfer: { ...options.transfer, core: lengthened(core, rounds, slowLink) },
     lastSync: lengthened(options.lastSync, { bootMs: 20, offMs: 20 }, slowest),
-    // QEMU's main loop waits while it drains and flushes its disks, and a service for its own fsyncs.
+    // QEMU's main loop blocks while it drains and flushes its disks. The guest's service also waits for
+    // fsyncs.
     readiness: lengthened(
       lengthened(options.readiness, { hangMs: 3, checkpointMs: 4 }, own),
       { outputWaitMs: 4 },
@@ -35,11 +44,12 @@ export function withLatencies(
     ),
     guard: lengthened(options.guard, { silentMs: 4 }, own),
   };
-  // A follower acknowledges nothing while it starts a segment. Its mail waits for no disk.
+  // A backup acknowledges nothing while it starts a log segment. Its control messages do not wait for a disk,
+  // so `mailSilenceMs` itself is not lengthened.
   return lengthened({ ...parts, ackSilenceMs: options.mailSilenceMs }, { ackSilenceMs: 4 }, slowest);
 }
 
-/** For one step of a change that members store: of the cluster record, the membership or the safety settings. */
+/** The timeout for one step of a change to the cluster record, the membership or the safety settings. */
 export function changeTimeoutMs(baseMs: Milliseconds, { slowestMs }: FsyncTimes): Milliseconds {
   return baseMs + fsyncsPerChange * slowestMs;
 }

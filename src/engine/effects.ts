@@ -1,6 +1,7 @@
 /**
- * The one place where effects of the consensus core become deeds, in their order. Those behind a write wait until it is
- * on disk, however long that takes. The core gets no tick and no mail meanwhile, so few effects can gather.
+ * Carries out the effects of the consensus core, in order. Effects that follow a write wait until the write
+ * is on disk, however long that takes. Meanwhile the core gets no ticks and no messages, so the queue stays
+ * short.
  */
 import type { Effect, Event, Message, NodeId } from '../consensus/types.js';
 import type { DataPlane } from '../ports/data-plane.js';
@@ -25,7 +26,10 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
 
-/** They must not wait behind bulk data, and do no harm twice or out of order. */
+/**
+ * Election messages are sent as urgent: they must not wait behind bulk data, and duplicates or reordering do
+ * no harm.
+ */
 const ofElections: readonly Message['type'][] = ['pre-vote', 'pre-vote-reply', 'vote', 'vote-reply'];
 
 export class Effects {
@@ -33,9 +37,11 @@ export class Effects {
   private readonly job: StoreJob;
   private readonly queue: Effect[] = [];
   private draining = false;
-  /** What the queue waits for. */
+  /** The write that the queue is waiting for; null: none. */
   private write: (() => Promise<void>) | null = null;
-  /** The last mail of each peer since then. Senders repeat whatever else is unanswered. */
+  /**
+   * Each peer's last message since the write began. Earlier ones are dropped, and their senders repeat them.
+   */
   private readonly deferred = new Map<NodeId, Message>();
 
   constructor(ports: EffectsPorts) {
@@ -43,7 +49,10 @@ export class Effects {
     this.job = new StoreJob('HARD_STATE_FAILED: this member cannot vote or join a view, and retries', ports);
   }
 
-  /** Whether the core may take the event now. */
+  /**
+   * Returns whether the core may process the event now. During a write, a tick retries the write if it has
+   * failed, and a message is deferred.
+   */
   admits(event: Event): boolean {
     if (this.write === null) return true;
     if (event.type === 'tick') this.store(this.write);
@@ -99,7 +108,7 @@ export class Effects {
       const text =
         'WAL_RELEASED: the primary no longer has the entries that this log lacks, so the log restarts';
       log('warn', text, { primary, firstOp: base.op + 1 });
-      // Its guest has not taken what the log passes over.
+      // Drop the local guest: it has not received the entries that the log skips.
       keeper.send({ type: 'dropped' });
       this.ports.passedOver();
     }
@@ -107,7 +116,10 @@ export class Effects {
     plane.follow(view, primary, agreeOp, base);
   }
 
-  /** The log takes entries only after a promise. */
+  /**
+   * Stores the `durability: memory` mark first, if it is due. That is early enough, because the log accepts
+   * entries only after a promise.
+   */
   private promise(effect: Extract<Effect, { type: 'promise' }>): void {
     const { plane, unforcedMark } = this.ports;
     if (unforcedMark?.isDue() !== true) return command(plane, effect);

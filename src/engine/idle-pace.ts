@@ -1,8 +1,11 @@
 /**
- * Lets a replica to which nothing happens tick and survey its guests less often. Each tick preempts a guest on the same CPU,
- * and the survey is the largest part of its CPU time. A rest never passes the election timeout, and any event restores the
- * full rate. Traffic that the data plane handles by itself is no event, unless its output is held for long.
- * Under low load (load-detector.ts) a replica sleeps until its next report, and the data plane watches the lease for it.
+ * Lowers the rate at which an idle replica ticks and surveys the cluster. Each tick preempts a guest on the
+ * same CPU, and the survey is the largest part of a tick's CPU time.
+ *
+ * A rest is the time between two ticks. It never extends past the election timeout, and any event restores
+ * the full rate. Traffic that the data plane handles by itself is not an event, unless its output is held for
+ * long. Under low load (load-detector.ts) a replica sleeps until its next report, and the data plane watches
+ * the lease for it.
  */
 import { isSlow } from '../backups/lag.js';
 import type { Milliseconds } from '../consensus/types.js';
@@ -15,16 +18,16 @@ interface Activity extends Pick<PlaneProgress, 'heldSince'>, Partial<Pick<PlaneP
 }
 
 export interface Deadlines extends Activity {
-  /** When this replica would stand for election; null: it waits for no heartbeat. */
+  /** When this replica would start an election; null: it is not waiting for a heartbeat. */
   readonly electionAt: Milliseconds | null;
-  /** As stretched. The data plane excuses a rest of that length (native/plane/gate.h). */
+  /** The lease with its stretch. The data plane tolerates a rest of that length (native/plane/gate.h). */
   readonly leaseMs: Milliseconds;
   /** The host is short of CPU. Output is then always late, and more ticks would only delay it further. */
   readonly starved?: boolean;
 }
 
 export class IdlePace {
-  /** From the last tick to the next. */
+  /** The time from the last tick to the next. */
   restMs: Milliseconds = bounds.tickMs;
   /** Called when an event cuts a rest short. */
   onWake: () => void = () => undefined;
@@ -40,7 +43,7 @@ export class IdlePace {
     this.loadDetector = new LoadDetector(reportIntervalMs);
   }
 
-  /** From one tick to the next under low load; 0: the load is not low. */
+  /** The time between two ticks under low load; 0: the load is not low. */
   get sleepMs(): Milliseconds {
     if (!this.loadDetector.isLow) return 0;
     return Math.min(bounds.sleepReports * this.reportIntervalMs, bounds.sleepMaxMs);
@@ -51,7 +54,10 @@ export class IdlePace {
     this.stir();
   }
 
-  /** Something has come that the next tick may act on. It ends this rest and a low-load period, but not the slow rate. */
+  /**
+   * Requests a prompt tick, because something has happened that it may act on. Ends the current rest and the
+   * low-load period. Unlike `wake`, it leaves the replica idle.
+   */
   stir(): void {
     this.loadDetector.reset();
     this.ranAt = -Infinity;
@@ -60,12 +66,14 @@ export class IdlePace {
     this.onWake();
   }
 
-  /** The data plane has ended a sleep. A tick that is much later than `at` was stalled. */
+  /**
+   * Called when the data plane ends a sleep at the time `at`. A tick that comes much later counts as stalled.
+   */
   wasDue(at: Milliseconds): void {
     this.restsUntil = Math.min(this.restsUntil, at);
   }
 
-  /** The time since the last tick was a rest that has ended on time, and no stall. */
+  /** Whether the time since the last tick was a planned rest that ended on time, and not a stall. */
   hasRested(now: Milliseconds): boolean {
     return now <= this.restsUntil + bounds.restSlackMs;
   }
@@ -78,14 +86,14 @@ export class IdlePace {
     return !waits && now - this.activeAt >= bounds.idleAfterMs;
   }
 
-  /** Whether this tick is to survey. `urgent`: it has to, but the replica stays idle. */
+  /** Whether this tick should survey the cluster. `urgent` requires a survey, but leaves the replica idle. */
   isDue(now: Milliseconds, activity: Activity, urgent: boolean): boolean {
     if (this.isIdle(now, activity) && !urgent && now - this.ranAt < this.reportIntervalMs) return false;
     this.ranAt = now;
     return true;
   }
 
-  /** At the end of a tick: sets `restMs`. */
+  /** Sets `restMs`. Called at the end of a tick. */
   rest(now: Milliseconds, deadlines: Deadlines): void {
     const { electionAt, leaseMs } = deadlines;
     const longestMs = bounds.restReports * this.reportIntervalMs;

@@ -1,6 +1,6 @@
 /**
- * Finds that a VM is lightly used: it has sent and received little for a while, and no member needs attention.
- * Its primary then stretches the lease, so that all replicas can sleep, and a failover begins later.
+ * Detects low load: the VM has sent and received little for a while, and no member needs attention. The
+ * primary then stretches the lease, so that all replicas can sleep. The cost is that a failover begins later.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -8,7 +8,7 @@ import type { PlaneProgress } from '../ports/data-plane.js';
 
 export type Traffic = Pick<PlaneProgress, 'framesHeard' | 'guestFrames' | 'heldSince' | 'lastOp'>;
 
-/** `idle`: it has sent nothing, so no client would wait for a failover. */
+/** `idle`: the VM has sent nothing, so no client would wait for a failover. */
 export type Load = 'busy' | 'light' | 'idle';
 
 export class LoadDetector {
@@ -29,7 +29,7 @@ export class LoadDetector {
     this.window = null;
   }
 
-  /** On every tick. */
+  /** Called on every tick on which this replica may sleep. */
   watch(now: Milliseconds, { framesHeard, guestFrames, heldSince, lastOp }: Traffic): void {
     const { window } = this;
     if (window !== null) {

@@ -1,4 +1,7 @@
-/** Where consensus and the data plane speak of the same things: effects that are one command each, and how the log goes on. */
+/**
+ * Translates between the consensus core and the data plane: effects that map to one command each, and the
+ * log's progress as an event for the core.
+ */
 import type { Effect, Event, Milliseconds, NodeId } from '../consensus/types.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
 

@@ -1,10 +1,13 @@
-/** `falcon recover` on the survivor: it becomes the only member, and the VM continues with whatever it has. */
+/**
+ * Runs `falcon recover` on the surviving replica. That replica becomes the only member, and the VM continues
+ * from whatever state it has.
+ */
 import { isQuorum } from '../consensus/quorum.js';
 import type { ReplicaEngine } from './replica.js';
 
 export type RecoveryStep = 'done' | 'pending' | { readonly refused: string };
 
-/** Why this replica cannot be recovered from; null: it can, or has been. */
+/** Returns why the cluster cannot be recovered from this replica; null: it can be, or already has been. */
 export function recoveryRefusal(engine: ReplicaEngine): string | null {
   if (isRecovered(engine)) return null;
   const { membership, vm, peers, primary } = engine;
@@ -27,13 +30,13 @@ export function recoveryRefusal(engine: ReplicaEngine): string | null {
   return incomplete ? 'its disks are not consistent' : null;
 }
 
-/** To be repeated while it is pending. */
+/** Performs the next step of the recovery. Call it again while it returns `pending`. */
 export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
   const { vm, membership } = engine;
   if (membership.isStoring) return 'pending';
   const refusal = recoveryRefusal(engine);
   if (refusal !== null) return { refused: refusal };
-  // It may have heard of a view that it never joined, and has to serve in a later one.
+  // The disk note may name a view that this replica never joined. The replica must serve in a later view.
   if (!isRecovered(engine)) membership.recover(vm.admin.status.diskNote?.servedView ?? 0);
   if (!isRecovered(engine) || vm.verdict() === null) return 'pending';
   const { type } = vm.roster.survey().succession;

@@ -1,10 +1,10 @@
 /**
- * The engine of one replica: it joins the consensus core to the data plane, the guest and the disk.
+ * The engine of one replica. It connects the consensus core to the data plane, the guest and the disk.
  *
- * Events of the data plane and of the bootstrap become events of the core; the core's effects are carried out
- * here in their order, each finished before the next one starts. What the core does not decide is the
- * VM's side (replicated-vm.ts). The engine
- * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
+ * Events of the data plane and of the control connections become events of the core. The core's effects are
+ * carried out in order, each finished before the next starts (effects.ts). Everything that concerns the VM is
+ * in replicated-vm.ts. The engine has no clock, timer or file of its own. It gets them through ports, so the
+ * simulator runs the same code.
  */
 import { Core } from '../consensus/core.js';
 import { longestWaits } from '../consensus/adaptive-lease.js';
@@ -38,7 +38,7 @@ import { StorageLatency } from './members/storage-latency.js';
 import type { StoreJobPorts } from './store-job.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
-/** It comes at intervals, and no tick has to follow it. */
+/** Tags of periodic control messages, which do not need a prompt tick. */
 const routineMail: readonly unknown[] = [
   mailTags.engine,
   mailTags.placement,
@@ -66,7 +66,10 @@ export class ReplicaEngine {
   private readonly elections: ElectionWatch;
   private leadingView = 0;
   private heardAt = -1;
-  /** The present batch of events is more than reports that differ only in their counters. */
+  /**
+   * Whether the current batch of events has anything besides routine ones, such as reports that differ only
+   * in their counters.
+   */
   private news = false;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
   private leaving: { readonly until: number; readonly keepsGuest: boolean; resolve(): void } | null = null;
@@ -74,7 +77,8 @@ export class ReplicaEngine {
 
   constructor(given: EngineOptions, ports: EnginePorts) {
     this.ports = ports;
-    // It may have acknowledged any stretch before it restarted, so it votes only after the longest.
+    // This replica may have acknowledged any stretch before it restarted, so it waits for the longest
+    // possible lease before it votes.
     const cautious = { ...given.core, ...longestWaits(given.core, given.adaptiveLease.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.pace = new IdlePace(given.reportIntervalMs);
@@ -154,12 +158,12 @@ export class ReplicaEngine {
     return this.core.status.apart.includes(peer) ? 'lost' : 'up';
   }
 
-  /** The oldest version of the protocol that can go on with this log; 0: any. */
+  /** The oldest protocol version that can continue this log; 0: any. */
   get protocolNeeded(): number {
     return Math.max(this.safety.state.version, hasChanged(this.membership.current) ? membershipProtocol : 0);
   }
 
-  /** Clients hear this guest. */
+  /** Whether the local guest is running, and its output reaches clients. */
   get serves(): boolean {
     return this.vm.guest.runs && this.ports.plane.progress().gate === 'open';
   }
@@ -176,8 +180,10 @@ export class ReplicaEngine {
   }
 
   /**
-   * A clean stop. Ticks must go on until it resolves: for a while it waits for a moment at which the stop costs nothing.
-   * Then the others are told, and the guest is told to end unless it is quarantined, or `keepsGuest` and it is marked.
+   * Stops cleanly. The replica first waits a limited time for a moment at which stopping costs no protection,
+   * so ticks must continue until the promise resolves. It then notifies the other members and stops the
+   * guest. The guest is kept if it is quarantined, or if `keepsGuest` is set and the guest is marked for
+   * adoption.
    */
   leave(keepsGuest = false): Promise<void> {
     return new Promise((resolve) => {
@@ -192,7 +198,7 @@ export class ReplicaEngine {
     for (const part of [this.effects, this.safety, this.membership, this.vm.record]) await part.idle();
   }
 
-  // ---- what comes in
+  // ---- incoming events
 
   onPeerUp(peer: NodeId, connection: Uint8Array, descriptor: Uint8Array): void {
     this.connections.make(peer, connection, descriptor);
@@ -202,21 +208,24 @@ export class ReplicaEngine {
     this.vm.reportSoon();
   }
 
-  /** The bootstrap has met the peer again, and the connection of the fabric is the one that there was. */
+  /** Called when the control connection to the peer is back, and the fabric connection is still the same. */
   onPeerBack(peer: NodeId): void {
     this.connections.trust(peer);
     this.vm.reportSoon();
   }
 
-  /** The bootstrap's connection to the peer has ended: a hint, and nothing that works is given up for it. */
+  /**
+   * Called when the control connection to the peer is lost. That is only a hint: the fabric connection is
+   * kept.
+   */
   onPeerDown(peer: NodeId): void {
     this.pace.wake(this.ports.clock.now());
     this.connections.doubt(peer);
-    // The peer may doubt this replica for the same reason.
+    // The peer may suspect this replica for the same reason, so show it some activity.
     this.vm.reportSoon();
   }
 
-  /** The peer answers on another path, and is about to be connected over that. */
+  /** Called when the peer has answered on another path, and is about to be reconnected over that path. */
   onPeerRerouting(peer: NodeId): void {
     this.step({
       type: 'peer-rerouting',
@@ -226,18 +235,21 @@ export class ReplicaEngine {
     });
   }
 
-  /** Another host has taken the peer's place: the one before is not listened to any more. */
+  /** Called when another host has replaced the peer. The old host is disconnected and ignored. */
   onPeerReplaced(peer: NodeId): void {
     this.shutOut(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
   }
 
-  /** A member lives and is no peer as it is: it was refused, or refused this one. */
+  /** Called when a member is alive, but either side has refused the handshake. */
   onPeerRefused(peer: NodeId, code: PeerTrouble['code'], detail: string): void {
     if (!this.peers.connected.has(peer))
       this.peers.refused(peer, { code, detail, at: this.ports.clock.now() });
   }
 
-  /** By the side channel. It does not show that the fabric works, so the peer does not count as heard. */
+  /**
+   * Handles a message from the side channel. Such a message does not show that the fabric works, so it does
+   * not count as activity of the peer.
+   */
   onUrgent(from: NodeId, bytes: Uint8Array): void {
     if (this.stopped || !this.peers.connected.has(from)) return;
     if (bytes[0] === mailTags.beat) this.ports.plane.takeBeat(from, bytes);
@@ -256,7 +268,7 @@ export class ReplicaEngine {
     if (!this.stopped && (this.news || !idle)) this.vm.react();
   }
 
-  /** `pace.restMs` after the last one. */
+  /** Must be called `pace.restMs` after the previous tick. */
   tick(): void {
     if (this.stopped) return;
     const now = this.ports.clock.now();
@@ -268,7 +280,7 @@ export class ReplicaEngine {
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.loadDetector.watch(now, progress);
     else pace.loadDetector.reset();
-    // An older member grants no stretched lease.
+    // A member with an older release grants no stretched lease.
     const starved =
       this.vm.isCpuShort &&
       [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
@@ -328,7 +340,11 @@ export class ReplicaEngine {
     });
   }
 
-  /** Two backups exchange only reports. They are judged by the lease too if the primary is silent, since they may have to elect. */
+  /**
+   * Reports silent peers, whose network path may have failed. The primary judges silence by the lease.
+   * Backups exchange only reports, so they use the longer report timeout. While the primary is silent they
+   * too use the lease, since they may have to hold an election.
+   */
   private suspectPaths(now: number): void {
     const { peers, primary } = this;
     // Heartbeats are at most half a lease apart.
@@ -339,7 +355,7 @@ export class ReplicaEngine {
       if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);
   }
 
-  /** All members are there, and know stretched leases. */
+  /** Whether there is a primary, and all members are reachable and support stretched leases. */
   private maySleep(): boolean {
     const { self, members } = this.options.core;
     const isWell = (peer: NodeId): boolean =>
@@ -368,7 +384,7 @@ export class ReplicaEngine {
 
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
     if (event.type === 'urgent') return this.ports.sendUrgent?.(event.peer, event.bytes);
-    // It has done its work by being stored.
+    // A no-op entry only tests that the members store entries, so it needs no handling.
     if (event.type === 'control' && event.kind === entryKinds.noop) return;
     const now = this.ports.clock.now();
     const isSet = event.type === 'control' && event.kind === entryKinds.inSync;
@@ -434,7 +450,7 @@ export class ReplicaEngine {
   }
 
   private onConsensusMail(from: NodeId, bytes: Uint8Array, now: number): void {
-    // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
+    // The answer to a candidate depends on the last heartbeat, which may have arrived since the last tick.
     this.observe(this.ports.plane.progress(), now);
     const message = decodeMessage(bytes.subarray(1));
     if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
@@ -450,7 +466,7 @@ export class ReplicaEngine {
     try {
       this.core.step(event, effects);
     } catch (error) {
-      // Whoever called must not go on with a core that is broken.
+      // Stop the replica: no caller may continue with a core whose invariant is broken.
       return this.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
     if (effects.length > 0) this.pace.wake(event.now);

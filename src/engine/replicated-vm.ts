@@ -1,6 +1,6 @@
 /**
- * The VM's side of a replica's engine. It owns the parts that look after the guest (vm-parts.ts),
- * routes events to them, and gives all of them the same survey of the cluster. The rules are in src/guest.
+ * The VM's side of a replica's engine. It owns the parts that manage the guest (vm-parts.ts), routes events
+ * to them, and gives all of them the same survey of the cluster. The rules are in src/guest.
  */
 import type { Cause } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -36,7 +36,7 @@ type VmEventType =
 
 export class ReplicatedVm {
   readonly admin: VmAdmin;
-  /** What the consensus side and the daemon use directly. */
+  /** The subsets of the parts that `ReplicaEngine` and the daemon use directly. */
   readonly guest: Pick<
     GuestKeeper,
     | 'state'
@@ -68,13 +68,16 @@ export class ReplicatedVm {
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
   private readonly watch: ProtectionWatch;
-  /** The view that this replica led last. */
+  /** The last view that this replica led, with the op of its view-start entry and the time when it began. */
   private led = { view: 0, startOp: 0, since: 0 };
-  /** The newest view-start that has come through the log. */
+  /** The op of the newest view-start entry that the log has delivered. */
   private viewStartOp: Op = 0;
-  /** The guest has caught up in this view, and its gate is still closed; 0: nothing waits. */
+  /** The view in which the guest has caught up, and waits for the gate to open; 0: none. */
   private gateView: View = 0;
-  /** The last other primary with a guest in sync, since the guest here last served or booted. */
+  /**
+   * The last other primary that had an in-sync guest, since the local guest last served or booted. The
+   * announcement of a failover names it.
+   */
   private predecessor: NodeId | null = null;
 
   constructor(options: EngineOptions, ports: VmPorts) {
@@ -106,7 +109,7 @@ export class ReplicatedVm {
     return this.parts.readiness.cpu.isShort;
   }
 
-  /** This replica leads, and its guest is the VM or is booting to become it. */
+  /** Whether this replica leads, and its guest is the VM or is booting to become the VM. */
   get hasConsole(): boolean {
     if (this.ports.consensus().role !== 'primary') return false;
     const survey = this.parts.roster.survey();
@@ -115,7 +118,7 @@ export class ReplicatedVm {
       : isHere(survey);
   }
 
-  /** null: this replica is not the primary. */
+  /** Returns the protection verdict; null: this replica is not the primary. */
   verdict(): Verdict<NodeId> | null {
     const progress = this.ports.plane.progress();
     this.ports.peers.noteLife(progress);
@@ -123,8 +126,9 @@ export class ReplicatedVm {
   }
 
   /**
-   * Asks for other members to take this one's place. Returns whether it can stop now: it is not the only backup in sync
-   * while another guest could be, and its disks are not half way through a checkpoint.
+   * Reserves this member, so that other backups protect the VM in its place. Returns whether it can stop now.
+   * It cannot while it is applying a checkpoint, or while it is the only in-sync backup and another backup
+   * could be brought in sync.
    */
   drain(): boolean {
     const { keeper, roster } = this.parts;
@@ -137,19 +141,27 @@ export class ReplicatedVm {
     return keeper.state.phase !== 'applying' && !(led && last && spare);
   }
 
-  /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */
+  /**
+   * Resyncs `peer` from the local guest, and waits for the session to end; null: leadership was lost first.
+   */
   sync(peer: NodeId, cause: Cause = 'operator', from = 0): Promise<TransferRecord | null> {
     return this.parts.transfer.request(peer, cause, cause === 'mended' ? this.repairSlices(peer) : from);
   }
 
-  /** An operator gives up the copies that these members may have, for the guest of `from`. Returns why not; null: done. */
+  /**
+   * Discards, on an operator's order, whatever state `members` may have, so that the VM can continue from the
+   * guest or the disks of `from`. Returns the reason for a refusal; null: done.
+   */
   giveUp(members: readonly NodeId[], from: NodeId | null = null): string | null {
     const refused = this.parts.boots.giveUp(members, from, this.ports.consensus().view);
     if (refused === null) this.react();
     return refused;
   }
 
-  /** An operator's transfer. A target that is out of sync, or in the middle of a checkpoint, is brought in sync first. */
+  /**
+   * Runs an operator's leadership transfer. A target that is out of sync, or in the middle of a checkpoint,
+   * is brought in sync first.
+   */
   plannedTransfer(to: NodeId | null, handOver: () => Promise<TransferOutcome>): Promise<TransferOutcome> {
     const { planned, guard } = this.parts;
     const { clock, pace } = this.ports;
@@ -161,7 +173,10 @@ export class ReplicatedVm {
     return refusal() ?? planned.ask(to, () => refusal() ?? handOver());
   }
 
-  /** Into how many checkpoints a whole resync of the member is sliced; 0: other backups can stand in for one long session. */
+  /**
+   * Returns over how many checkpoints a full resync of the peer is spread (src/transfer/repair-slices.ts). 0:
+   * one long session will do, for example because other backups protect the VM meanwhile.
+   */
   private repairSlices(peer: NodeId): number {
     const { members = [], designed = 0 } = this.verdict() ?? {};
     const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
@@ -177,20 +192,23 @@ export class ReplicatedVm {
     this.parts.memberChanges.stop();
   }
 
-  /** After `leave`, when the data plane is closed: the next start resyncs only what has changed. */
+  /**
+   * Stores the disks' history, so that the next start resyncs only what has changed. Call it after `leave`,
+   * once the data plane is closed.
+   */
   async seal(): Promise<void> {
     this.parts.queue.durable?.closeGap();
     await this.parts.disks?.seal(this.parts.queue.generations?.export(0) ?? null);
   }
 
-  /** Once, before any event. */
+  /** Call once, before any event. */
   start(): void {
     this.parts.adoption.start();
   }
 
   /**
-   * The replica stops. It tells the others that its guest is gone, so that no boot waits for it. `keepsGuest`: the next daemon
-   * may adopt a guest that is marked.
+   * Called when the replica stops. Drops the guest and reports that, so that no boot waits for this member.
+   * With `keepsGuest`, a marked guest is kept instead, for the next daemon to adopt.
    */
   leave(keepsGuest: boolean): void {
     const { keeper, queue, reporter } = this.parts;
@@ -199,7 +217,7 @@ export class ReplicatedVm {
     reporter.reportStop();
   }
 
-  /** The guest here has taken input from its console. See `InputBarrier.request`. */
+  /** Called after the local guest has received console input. See `InputBarrier.request`. */
   afterInput(): Promise<boolean> {
     this.ports.pace.wake(this.ports.now());
     return this.parts.barrier.request();
@@ -220,7 +238,7 @@ export class ReplicatedVm {
     this.parts.outputs.setPrimary(view, primary);
   }
 
-  /** Returns whether the mail is for one of the parts. */
+  /** Routes a control message to its part. Returns false if no part handles its tag. */
   onMail(from: NodeId, bytes: Uint8Array, now: Milliseconds): boolean {
     const { transfer, outputs, guard, record, stream } = this.parts;
     const [tag] = bytes;
@@ -300,7 +318,9 @@ export class ReplicatedVm {
     this.recordProgress(now, 0);
   }
 
-  /** The peer's connection has ended or begun: nothing is known of its guest. */
+  /**
+   * Called when the peer's connection was lost or replaced, or went silent. Its guest's state is now unknown.
+   */
   onPeerLost(peer: NodeId): void {
     this.forgetGuestOf(peer);
     this.parts.transfer.onPeerDown(peer);
@@ -341,18 +361,19 @@ export class ReplicatedVm {
     }
   }
 
-  /** After events of the data plane, or an operator's word. */
+  /** Decides again without waiting for a tick. Called after data plane events and operators' commands. */
   react(): void {
     const progress = this.ports.plane.progress();
     const { survey, speaks } = this.decide(progress);
-    // Output may wait for what has come: the next tick would be late.
+    // Held output may depend on these events, and the next tick would release it late.
     if (this.parts.roster.inSync.synchronised) this.updateBackups(progress, survey, speaks);
   }
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { transfer, readiness, lastSync, reporter, keeper, outputs, record, disks } = this.parts;
     this.parts.barrier.tick();
-    // A resync may wait for room for hours.
+    // A resync may wait hours for free space, and should not keep the replica at the full tick rate
+    // meanwhile.
     const resyncs = transfer.inSession && hasImageRoom(readiness.report);
     if (resyncs) this.ports.pace.loadDetector.reset();
     if ((resyncs && transfer.needsTicks) || lastSync?.running === true) this.ports.pace.wake(now);
@@ -368,7 +389,7 @@ export class ReplicatedVm {
     else if (transfer.target.cannotFlush && progress.role !== 'leading')
       keeper.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
     this.parts.growth.tick(now, record.current);
-    // What the taps received while no gate was open says nothing about a new primary's.
+    // Frames that the taps received while no gate was open are no evidence against a new primary's tap.
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
     if (this.options.canRunGuest) this.parts.lan.heard(this.options.core.self, progress.framesHeard, now);
@@ -422,7 +443,8 @@ export class ReplicatedVm {
     if (leading !== null) transfer.activate('this replica leads');
     else if (keeper.has('reserved')) transfer.activate('it is reserved');
     else if (progress.stream.mustReplay) transfer.activate('its input fills the log');
-    // That writes its checkpoint. The health core then treats it like every guest whose disk has failed.
+    // Activation writes the guest's checkpoint to its disks. The health core then treats it like any other
+    // guest whose disk has failed.
     else if (transfer.target.cannotFlush) transfer.activate('its disk has failed');
     return { survey, leading, speaks: leading !== null && this.lead(leading) };
   }
@@ -436,7 +458,10 @@ export class ReplicatedVm {
     backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
   }
 
-  /** A lane stays taken until the writes of its last session have left. To a dead host they do so only with the connection. */
+  /**
+   * Drops the connections of silent peers, to free a lane. A lane stays occupied until the writes of its last
+   * session complete, and writes to a dead host complete only when the connection is dropped.
+   */
   private cutOffSilent(): void {
     for (const peer of this.ports.peers.connected)
       if (!this.parts.roster.isHeard(peer))
@@ -466,7 +491,9 @@ export class ReplicatedVm {
     this.parts.reporter.report();
   }
 
-  /** The member has another guest, or none. What the one before heard and said counts no more. */
+  /**
+   * Forgets the tap counts and the divergence of the member's previous guest, which was replaced or is gone.
+   */
   private forgetGuestOf(member: NodeId): void {
     this.parts.lan.gone(member);
     this.parts.outputs.healed(member);
@@ -475,7 +502,7 @@ export class ReplicatedVm {
   /** Surveys the cluster, and keeps the health core informed. */
   private look(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
     const { keeper, roster, transfer, readiness, lan, guard } = this.parts;
-    // The guest that clients hear lacks nothing that they know.
+    // A guest that is serving clients has all state that they have seen, so it never becomes stale.
     if (progress.behind && progress.gate === 'closed') keeper.set('stale', true);
     this.ports.peers.noteLife(progress);
     const survey = roster.survey();
@@ -503,7 +530,10 @@ export class ReplicatedVm {
     return { now: this.ports.now(), view, since: this.led.since, committed, progress, survey };
   }
 
-  /** What only a primary does. Returns whether its guest is the VM, and a majority knows whose disks those are. */
+  /**
+   * Does the primary's work. Returns whether the local guest is the VM, and a majority has recorded that this
+   * member has the newest disks.
+   */
   private lead(facts: LeadingFacts): boolean {
     const { boots, power, lastSync, keeper, disks, backups, adoption } = this.parts;
     const { now, view, committed, progress, survey } = facts;
@@ -517,7 +547,8 @@ export class ReplicatedVm {
     if (here && (this.gateView !== 0 || keeper.state.phase === 'halted')) disks?.claim(view);
     const caughtUp = this.gateView !== 0 || progress.gate !== 'closed';
     const mayServe = here && adoption.serve(facts, caughtUp);
-    // Its first in-sync entry makes other marked guests stale, so it needs its own mark before.
+    // This primary's first in-sync entry makes other marked guests stale, so its own guest must be marked
+    // first.
     const awaitsMark = keeper.runs && !caughtUp && keeper.mark?.view !== view;
     const speaks = here && !awaitsMark && (disks?.isKnown(view) ?? true);
     if (speaks && mayServe && this.gateView !== 0) {
@@ -538,7 +569,7 @@ export class ReplicatedVm {
 
   private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {
     const follows = primary !== null && this.parts.roster.isHeard(primary);
-    // A VM that is starting has lost nothing.
+    // A VM that is starting has not lost any protection, so there is nothing to announce.
     const event = this.watch.look(
       now,
       follows || this.parts.boots.starting ? 'quiet' : this.verdictOf(leading),

@@ -21,7 +21,7 @@ export class StoreJob {
     this.ports = ports;
   }
 
-  /** The last write has failed. */
+  /** Whether the last write failed. */
   get failing(): boolean {
     return this.backOffMs > 0;
   }
@@ -30,7 +30,7 @@ export class StoreJob {
     return this.running !== null;
   }
 
-  /** The next attempt does not wait for the back-off. */
+  /** Lets the next attempt skip the back-off. */
   retryNow(): void {
     this.retryAt = -Infinity;
   }

@@ -1,4 +1,4 @@
-/** What the engine of a replica, and its part that carries out state transfers, are made with. */
+/** The options and ports of a replica's engine, and of its session driver. */
 import type { AdaptiveLeaseOptions } from '../consensus/adaptive-lease.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
@@ -30,121 +30,142 @@ import type { LanWatchOptions } from './vm/lan-watch.js';
 export type { Decided };
 
 export interface EngineOptions {
-  /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */
+  /**
+   * The core's timeouts are those that `safety` requires. Within the engine's parts, the member lists are
+   * getters that track the membership, so read them at each use.
+   */
   readonly core: CoreOptions;
-  /** It has the members of `core`. Absent: they have no names or hosts. */
+  /** Must list the same members as `core`. Absent: the members have no names or hosts. */
   readonly membership?: Membership;
   readonly safety: SafetyState;
   readonly hardState: HardState;
-  /** The log as the scan at start found it. The data plane starts with hardState.view promised. */
+  /** The log as the scan at startup found it. The data plane starts with `hardState.view` promised. */
   readonly tail: LogTail;
-  /** The last in-sync and vm-boot entries of that log. Absent: it has none. */
+  /** The last in-sync and vm-boot entries of that log. Absent: the log has none. */
   readonly setEntries?: readonly LoggedEntry[];
-  /** The view of the last entry that it no longer has. Absent: it has all. */
+  /** The view of the last entry that the log has discarded. Absent: it has discarded none. */
   readonly baseView?: View;
   readonly adaptiveLease: AdaptiveLeaseOptions;
   readonly readiness: ReadinessOptions;
   readonly lastSync: { readonly bootMs: Milliseconds; readonly offMs: Milliseconds };
-  /** As `bounds.setRenewalEntries`. */
+  /** See `bounds.setRenewalEntries`. */
   readonly setRenewalEntries: number;
   /** All output waits for the in-sync set: no port has `release: immediate`. */
   readonly holdsAllOutput: boolean;
   readonly boot: BootPolicyOptions;
   readonly transfer: StateTransferOptions;
-  /** This member runs a guest. */
+  /** This member can run a guest, so it is not a witness. */
   readonly canRunGuest: boolean;
-  /** The member on which the VM's first guest arrives from outside; absent: it boots. */
+  /** The member to which the VM's first guest migrates from outside the cluster. Absent: the VM is booted. */
   readonly firstHost?: NodeId;
   readonly reportIntervalMs: number;
-  /** Many reports: a peer that lives and sends none for so long has lost its mailbox. */
+  /**
+   * A live peer that sends no control message for this long gets a new connection. Many report intervals
+   * long.
+   */
   readonly mailSilenceMs: number;
   readonly outputs: Omit<LedgerOptions, 'self'>;
   readonly release: ReleaseMode;
-  /** Absent: `active`. The others need output that waits. */
+  /** Absent: `active`. The other settings require a release mode that holds output. */
   readonly backups?: BackupSetting | undefined;
   /** Input may bypass the log: `vm.backups` is `passive`. */
   readonly bypassesLog?: boolean;
   readonly backupPolicy?: BackupPolicyOptions | undefined;
   readonly lan: LanWatchOptions;
   readonly guard: EngineGuardOptions;
-  /** As it was stored; absent: the log has changed nothing. */
+  /** The cluster record as it was stored. Absent: it has never changed. */
   readonly record?: ClusterRecord | undefined;
   /** Absent: the VM has no virtual hardware. */
   readonly shape?: Shape | undefined;
-  /** The log was written under another shape, so every guest that its entries started has ended. */
+  /** The log was written for another shape of the VM, so every guest that its entries started has stopped. */
   readonly reshaped?: boolean;
-  /** As the configuration has them; absent: `serve` and `restart`. */
+  /** The configured policies. Their defaults are `serve` and `restart`. */
   readonly whenUnprotected?: 'serve' | 'hold' | undefined;
   readonly onPoweroff?: 'stop' | 'restart' | undefined;
 }
 
 export interface EngineGuardOptions extends Omit<HealthOptions, 'discardAfterMs' | 'servedMs'> {
-  /** A service that owes an answer for so long hangs. */
+  /** A service that owes a response for this long counts as hung. */
   readonly silentMs: Milliseconds;
-  /** One that owes it for so long may hang: nobody is made a copy of it until it answers. */
+  /**
+   * A service that owes a response for this long may be hung. Until it responds, no resync from it overwrites
+   * a responsive guest, unless output waits for that resync.
+   */
   readonly muteMs: Milliseconds;
 }
 
 export interface ReadinessOptions {
   readonly pingMs: Milliseconds;
   readonly hangMs: Milliseconds;
-  /** A QEMU that hangs for so long is ended, if nothing is lost by that. */
+  /** A QEMU that hangs for this long is killed, if that loses no state. */
   readonly restartMs: Milliseconds;
   readonly volumeProbeMs: Milliseconds;
   readonly volumeHangMs: Milliseconds;
   readonly linkSilentMs: Milliseconds;
   readonly probesLan: boolean;
-  /** Between two tests of a passive guest's checkpoint. */
+  /** The interval between two test loads of a passive guest's checkpoint. */
   readonly checkpointTestMs: Milliseconds;
-  /** A checkpoint that takes so long is overdue. */
+  /** A checkpoint that takes this long is overdue. */
   readonly checkpointMs: Milliseconds;
-  /** While output has waited for so long, the VM does not count as serving. */
+  /** Once output has been held for this long, the VM does not count as serving. */
   readonly outputWaitMs: Milliseconds;
-  /** As in `bounds`. */
+  /** See `bounds.voteLagMs` and `bounds.idleEntryMs`. */
   readonly voteLagMs: Milliseconds;
   readonly idleEntryMs: Milliseconds;
 }
 
-/** Why a primary without a guest boots none, or does not let the one speak that it has. */
+/** Why a primary neither boots a guest nor lets an existing guest serve. */
 export interface BootWait {
-  /** behind: all guests that can be reached may lack what clients know, and these members may have a better one. */
+  /**
+   * `none`: no reachable member has a guest. `behind`: all reachable guests may lack state that clients have
+   * seen, and `members` may have a newer one.
+   */
   readonly guest: 'none' | 'behind';
   readonly since: Milliseconds;
-  /** They may have the last whole copy, and do not say that they have none. */
+  /** The members that may have the newest state of the VM, and have not reported otherwise. */
   readonly members: readonly NodeId[];
-  /** When guests are booted; null: when these members are heard, or an operator gives them up. */
+  /** When the VM will boot; null: once `members` are reachable, or an operator discards their state. */
   readonly bootAt: Milliseconds | null;
 }
 
-/** Somebody who lives by what the log says, beside the guest. */
+/** A consumer of the log other than the guest, such as a fleet's manager. */
 export interface LogReader {
-  /** In the order of the log, from the first entry on that this run has committed. */
+  /**
+   * Receives committed entries in log order, starting with the first that this process has seen committed.
+   */
   committed(entry: Extract<PlaneEvent, { type: 'control' }>): void;
-  /** The log begins anew: entries that it passes over are never told. */
+  /** Called when the log restarts at a later op. The skipped entries are never delivered. */
   passedOver(): void;
 }
 
 export interface EnginePorts {
   readonly plane: DataPlane;
   readonly store: HardStateStore;
-  /** Resolves when it is on disk: the next start begins with it. */
+  /** Stores the safety settings for the next start. Resolves when they are on disk. */
   readonly keepSafety: (safety: SafetyState) => Promise<void>;
-  /** Resolves when it is on disk, and hosts that it has replaced are shut out. */
+  /**
+   * Stores the cluster record. Resolves when it is on disk, and the hosts that it replaces are locked out.
+   */
   readonly keepRecord: (record: ClusterRecord) => Promise<void>;
-  /** Resolves when it is on disk, in the turn of the event loop from which on the handshake goes by it. */
+  /**
+   * Stores the membership. Resolves when it is on disk, in the same turn of the event loop in which the
+   * handshake starts to use it.
+   */
   readonly keepMembership: (membership: Membership) => Promise<void>;
-  /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
+  /** Records that the whole log is fsynced, after this replica has run with `durability: memory`. */
   readonly logIsForced: () => Promise<void>;
-  /** With `durability: memory`: the stored mark that a crash may lose entries. Absent: it is never due. */
+  /** The stored mark that a crash may lose entries, for `durability: memory`. Absent: none is needed. */
   readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> } | undefined;
-  /** The newest version of the protocol that a peer has said it speaks. */
+  /** Returns the newest protocol version that the peer has announced. */
   readonly speaks: (peer: NodeId) => number;
-  /** Why a peer's host cannot continue this replica's guest; null: it can. Absent: all hosts are alike. */
+  /**
+   * Returns why the peer's CPU cannot run this replica's guest; null: it can. Absent: all hosts are alike.
+   */
   readonly cpuMismatch?: ((peer: NodeId) => string | null) | undefined;
   readonly guest: GuestRunner | null;
   /** null: the VM has no disks. */
   readonly disks: DiskNotes | null;
-  /** Absent: they are not probed. */
+  /** Absent: the volumes are not probed. */
   readonly volumes?: VolumeProbes | undefined;
   /** Absent: no thread ever waits for a CPU. */
   readonly scheduler?: Scheduler | undefined;
@@ -152,22 +173,25 @@ export interface EnginePorts {
   readonly turnBoard?: TurnBoard | undefined;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
-  /** Asks the bootstrap to make the connection to a peer anew. `broke`: it has failed by itself. */
+  /**
+   * Requests a new connection to the peer, through the control connection. `broke`: the old one failed, and
+   * was not dropped on purpose.
+   */
   readonly reconnect: (peer: NodeId, why: string, broke: boolean) => void;
-  /** On every tick while a peer is silent. Its path may have failed. */
+  /** Called on every tick while a peer is silent, because the path to it may have failed. */
   readonly suspectPath?: ((peer: NodeId) => void) | undefined;
-  /** Sends by the side channel, whose other end calls `onUrgent`. Absent: there is none. */
+  /** Sends over the side channel, whose other end calls `onUrgent`. Absent: there is no side channel. */
   readonly sendUrgent?: ((peer: NodeId, bytes: Uint8Array) => void) | undefined;
-  /** What the guard has decided, for people to read later. */
+  /** Records a decision of the guard, for operators to read later. */
   readonly decided: (verdict: Decided) => void;
   readonly announce: (event: Announcement) => void;
-  /** Absent: nobody keeps a journal or metrics. */
+  /** Receives events for the journal and the metrics. Absent: neither is kept. */
   readonly activity?: ((activity: Activity) => void) | undefined;
-  /** Mail for leader placement. Absent: that is off here. */
+  /** Receives control messages for leader placement. Absent: placement is off on this replica. */
   readonly placementMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
-  /** Mail that asks for the verdict, or tells it. Absent: nobody asks. */
+  /** Receives control messages that request or carry the verdict. Absent: they are ignored. */
   readonly verdictMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
-  /** The replica must stop: `why` begins with a code. */
+  /** Called when the replica must stop. `why` begins with an error code. */
   readonly fail: (why: string) => void;
   readonly log: (
     level: 'debug' | 'info' | 'warn' | 'error',
@@ -178,35 +202,43 @@ export interface EnginePorts {
 
 export interface TransferFiles {
   readonly inbox: string;
-  /** As large as the guest's memory. */
+  /** The staging file for a checkpoint's pages. It is as large as the guest's memory. */
   readonly beside: string;
-  /** By its index, below `dirtyFiles`: one may still be read while the next is written. */
+  /**
+   * Returns the path of the dirty-log file with an index below `dirtyFiles`. There are several, because one
+   * may still be read while the next is written.
+   */
   readonly dirty: (index: number) => string;
   readonly state: string;
-  /** The VM's UEFI variables, if it has some. A checkpoint has them in its device state; the last sync reads and writes this. */
+  /**
+   * The VM's UEFI variables, if it has any. A checkpoint carries them in its device state, so only the last
+   * sync reads and writes this file.
+   */
   readonly firmware?: string;
 }
 
 export interface StateTransferOptions {
   readonly core: TransferOptions;
-  /** What two guests must have in common to be copies of each other. */
+  /**
+   * Describes the virtual machine. Two guests can exchange checkpoints only if their descriptions are equal.
+   */
   readonly machine: string;
-  /** Where files of a session may be made; they are small but for the inbox. */
+  /** The paths of a session's files. */
   readonly files: TransferFiles;
   /** Fresh random bytes for each session. */
   readonly key: () => Uint8Array;
   readonly recordsMax: number;
 }
 
-/** On every tick. */
+/** The facts that the session driver receives on every tick. */
 export interface TransferFacts {
   readonly view: View;
   readonly primary: NodeId | null;
-  /** This replica leads `view`, and its first entry is committed. */
+  /** This replica leads `view`, its guest is the VM, and no leadership transfer is in progress. */
   readonly leads: boolean;
   /** The primary is known to have no running guest, and no member to hand over to. */
   readonly sourceless?: boolean;
-  /** No further checkpoint is to begin. */
+  /** No new checkpoint may begin, because leadership is about to move. */
   readonly holdsBack: boolean;
   readonly peers: readonly PeerFacts[];
 }

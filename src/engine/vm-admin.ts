@@ -1,4 +1,4 @@
-/** What the daemon reads of the VM for status, and the operators' commands that it passes on. */
+/** The daemon's interface to the VM: its status, and operators' commands. */
 import type { BackupMode } from '../backups/mode.js';
 import type { MemberChange } from '../consensus/membership.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -18,13 +18,13 @@ import type { ShapeChange } from './vm/shape-change.js';
 export interface VmStatus {
   readonly starting: boolean;
   readonly bootWait: BootWait | null;
-  /** Boots in quick succession. */
+  /** The number of boots in quick succession. */
   readonly recentBoots: number;
   readonly desired: DesiredState;
   readonly lastHalt: HaltCause | null;
-  /** The last sync runs. */
+  /** The last sync of the disks is running. */
   readonly syncing: boolean;
-  /** As this replica has it while it leads. */
+  /** Whether backups are active or passive. Meaningful only while this replica leads. */
   readonly backupMode: BackupMode;
   readonly cpuWaitPercent: number | null;
   /** null: the VM has no disks. */
@@ -65,7 +65,7 @@ export class VmAdmin {
     };
   }
 
-  /** Their resyncs wait for those of other VMs. */
+  /** The members whose resyncs are queued behind those of other VMs. */
   get queuedMembers(): NodeId[] {
     return this.parts.backups.queued(this.parts.roster.survey(), this.ports.plane.progress());
   }
@@ -92,12 +92,15 @@ export class VmAdmin {
     return this.parts.memberChanges.ask(change, this.view);
   }
 
-  /** For `falcon recover`. Returns why not; null: done. */
+  /** For `falcon recover`. Returns the reason for a refusal; null: done. */
   continueHere(): string | null {
     return this.parts.boots.continueHere(this.view);
   }
 
-  /** Its successor starts with an empty disk note, so a majority must have the newest one without it. */
+  /**
+   * Whether the member can be replaced. Its replacement starts with an empty disk note, so a majority must
+   * have the newest note without counting this member.
+   */
   isReplaceable(member: NodeId): boolean {
     return this.parts.disks?.isOnMajority(member) ?? true;
   }

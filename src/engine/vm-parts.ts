@@ -1,4 +1,7 @@
-/** Builds the parts of a replicated VM, each with what it declares. A part reaches one that is built later only through a callback. */
+/**
+ * Builds the parts of a replicated VM, and gives each the ports that it declares. A part can use one that is
+ * built later only through a callback.
+ */
 import type { CoreStatus } from '../consensus/core.js';
 import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Verdict } from '../guest/verdict.js';
@@ -56,7 +59,7 @@ export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly stopped: () => boolean;
   readonly consensus: () => CoreStatus;
   readonly step: (event: Event) => void;
-  /** Returns whether the member leads now. */
+  /** Transfers leadership to the member. Resolves to whether that member now leads. */
   readonly transferTo: (member: NodeId) => Promise<boolean>;
   readonly handsOver: () => boolean;
   readonly cutOff: (peer: NodeId, why: string) => void;
@@ -64,7 +67,7 @@ export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
 
 /** What the parts need of their owner. */
 export interface VmOwner {
-  /** Not while they are being built. */
+  /** Must not be called while the parts are being built. */
   readonly parts: () => VmParts;
   readonly viewStartOp: () => Op;
   readonly entered: (phase: GuestPhase) => void;
@@ -84,7 +87,7 @@ export function buildParts(options: EngineOptions, ports: VmPorts, owner: VmOwne
   return { ...local, ...replicationParts(options, ports, owner, local) };
 }
 
-/** The guest and the disks here, and what this member knows and reports. */
+/** Builds the parts for the local guest and disks, and for what this member knows and reports. */
 function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp, entered }: VmOwner) {
   const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, speaks, stopped, consensus } =
     ports;
@@ -143,7 +146,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
   return { disks, queue, keeper, adoption, readiness, roster, reporter, stream, marks };
 }
 
-/** Boots, power, changes of the cluster, and faults. */
+/** Builds the parts for boots, power, cluster changes and faults. */
 function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, built: GuestParts) {
   const { plane, guest, peers, latency, clock, log, speaks, stopped, announce, keepRecord } = ports;
   const { disks, queue, keeper, readiness, roster } = built;
@@ -193,7 +196,7 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
   return { record, shape, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
 }
 
-/** Sessions, and the parts that request them. */
+/** Builds the session driver, and the parts that request sessions. */
 function replicationParts(
   options: EngineOptions,
   ports: VmPorts,

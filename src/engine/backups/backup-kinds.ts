@@ -1,4 +1,7 @@
-/** Makes each backup active or passive, as the policy wants (src/backups/mode.ts). A switch is one session. */
+/**
+ * Switches each backup between active and passive mode, as the policy in src/backups/mode.ts requires. Each
+ * switch takes one resync.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupModePolicy, defaultBackupPolicy } from '../../backups/mode.js';
 import type { BackupMode, BackupObstacle, CanaryState } from '../../backups/mode.js';
@@ -23,12 +26,15 @@ export interface KindsPorts extends Pick<EnginePorts, 'log'> {
 export class BackupKinds {
   private readonly policy: BackupModePolicy;
   private readonly ports: KindsPorts;
-  /** The backup that a trial begins with. */
+  /** The one backup that becomes active first, in a trial of active mode. */
   private canary: NodeId | undefined;
-  /** It has become active, so any further resync shows that it has failed. */
+  /** The canary has become active, so any further resync of it means that the trial has failed. */
   private canaryRuns = false;
   private requestAt: Milliseconds = 0;
-  /** Of the last primary, which may be this replica. Backups that merely run are no such choice. */
+  /**
+   * Whether the last primary, which may be this replica, chose active mode. That the backups' guests are
+   * running does not by itself show such a choice.
+   */
   private primaryChoseActive = false;
 
   constructor({ backups = 'active', backupPolicy = defaultBackupPolicy }: EngineOptions, ports: KindsPorts) {
@@ -44,24 +50,29 @@ export class BackupKinds {
     return this.primaryChoseActive;
   }
 
-  /** The primary that this replica follows has reported. */
+  /** Records the mode that the current primary reports, so that this replica keeps it after a failover. */
   follow({ choseActive }: HostReport): void {
     this.primaryChoseActive = choseActive;
   }
 
-  /** This replica has become the primary. */
+  /** Called when this replica becomes the primary. */
   lead({ members }: Survey): void {
     const runs = members.some(({ report }) => report?.phase === 'running');
     this.policy.lead(!runs ? null : this.primaryChoseActive ? 'active' : 'passive');
   }
 
-  /** A reserved member is being backed up, and QEMU's snapshot would not see what the stream writes. */
+  /**
+   * Whether the peer should be passive. A reserved member must be active: `falcon backup` is saving its
+   * disks, and QEMU's snapshot would miss the writes of the checkpoint stream.
+   */
   wantsPassive({ node, reserved, anyLane }: PeerFacts): boolean {
     const passive = this.policy.triesCanary ? node !== this.canary : this.mode.mode === 'passive';
     return passive && anyLane && !reserved;
   }
 
-  /** On a primary whose guest is the VM, before any session begins. */
+  /**
+   * Feeds measurements to the policy. Called on a primary whose guest is the VM, before any session begins.
+   */
   measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[], wanted: number): void {
     const before = this.mode.mode;
     this.followCanary(peers);
@@ -82,13 +93,13 @@ export class BackupKinds {
     if (mode !== before) this.ports.log('info', `backups become ${mode}`, { reason });
   }
 
-  /** One at a time, so that the others keep committing output. */
+  /** Requests the next mode switch. Backups switch one at a time, so that the others keep covering output. */
   switchNext(now: Milliseconds, { stream }: PlaneProgress, peers: readonly PeerFacts[]): void {
     const { plane, transfer } = this.ports;
     const hangs = (node: NodeId): boolean =>
       transfer.isFailing(node) &&
       transfer.sessions.some(({ peer, phase }) => peer === node && phase === 'confirming');
-    // Epochs that nobody takes would stall the guest.
+    // Stop streaming to an unreachable or hung backup: epochs that it never accepts would stall the guest.
     for (const { node, reachable } of peers)
       if (hasMember(stream.fed, node) && (!reachable || hangs(node))) plane.streamDrop(node);
     const next = this.toSwitch(peers);

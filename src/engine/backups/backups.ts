@@ -1,4 +1,7 @@
-/** The primary's care for its backups: it feeds state transfer and src/backups, and computes the verdict from both. */
+/**
+ * Manages the primary's backups. Supplies the session driver and the backups' core (src/backups) with facts
+ * on each peer, carries out the core's effects, and computes the protection verdict.
+ */
 import { availabilityOf } from '../../backups/availability.js';
 import type { Backup } from '../../backups/backup.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
@@ -47,7 +50,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuM
   readonly voters: Pick<Voters, 'lagsOf'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly hasDisks: boolean;
-  /** `durability: disk` is in force, and not about to change. */
+  /** Whether `durability: disk` is in force, and no pending change would end it. */
   isDurable(): boolean;
   lackInput(): readonly NodeId[];
   now(): Milliseconds;
@@ -57,9 +60,9 @@ interface TickFacts {
   readonly now: Milliseconds;
   readonly view: View;
   readonly primary: NodeId | null;
-  /** This replica leads, and its guest is the VM. */
+  /** This replica leads, its guest is the VM, and no leadership transfer is in progress. */
   readonly leads: boolean;
-  /** No further checkpoint is to begin: leadership is about to move. */
+  /** No new checkpoint may begin, because leadership is about to move. */
   readonly holdsBack: boolean;
   readonly progress: PlaneProgress;
   readonly survey: Survey;
@@ -68,15 +71,17 @@ interface TickFacts {
 export class Backups {
   readonly kinds: BackupKinds;
   readonly turns: ResyncTurns;
-  /** null: output leaves as the guest gives it. */
+  /** null with `release: immediate`, where output does not wait for backups. */
   private readonly core: BackupsCore | null;
-  /** As bits: the members that followed this primary at the last tick. */
+  /** Bit mask of the members that followed this primary at the last tick. */
   private following = 0;
   private logRequired = false;
   private hasWideWindows = false;
-  /** By member, as of its last report. */
+  /** For each member, whether its last report showed that it expects all input in the log. */
   private readonly expectsLog = new Map<NodeId, boolean>();
-  /** The in-sync entry that retains the log, and how much of the log had been written when it came. */
+  /**
+   * The in-sync entry that keeps the log from being released, and the log's size when that entry was seen.
+   */
   private retained = { op: 0, writtenSegments: 0 };
   private readonly options: EngineOptions;
   private readonly ports: BackupsPorts;
@@ -119,8 +124,11 @@ export class Backups {
       availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
     }));
     const committed = roster.inSync.current;
-    // Before input is admitted no client waits, and serving alone would end the claim of the bootable members. A primary that only
-    // sends would make its backups stale: its successor commits the entry.
+    // The primary may serve without a backup only on two conditions.
+    // - Input has been admitted. Before that no client waits, and serving alone would needlessly end the
+    //   other members' status as bootable.
+    // - It receives from a majority. A primary that can only send would propose a set without its healthy
+    //   backups. Its successor would commit that entry, and so make them stale.
     const mayServeAlone = survey.own.report!.admittedBootOp !== 0 && roster.receivesFromMajority();
     const plan = planBackups({
       wanted,
@@ -153,7 +161,7 @@ export class Backups {
       members: survey.members,
       following: survey.others.map(({ node }) => node).filter((node) => progress.acked[node] !== null),
       targets: new Map(sessions.map(({ peer, staged }) => [peer, staged ? 'staged' : 'in-place'])),
-      // A primary without a guest has none to compare with.
+      // Without a running guest, the primary has no CPU state that a peer could be incompatible with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
       cut: this.ports.readiness.cut,
       lags: this.ports.voters.lagsOf(facts),
@@ -166,7 +174,7 @@ export class Backups {
     return transition === null ? verdict : throughout(verdict, survey.own.node, transition);
   }
 
-  /** As far as this primary and its whole in-sync set have the committed log on disk. */
+  /** Returns the highest committed op that every backup in the in-sync set has acknowledged. */
   sharedOp({ commitOp, acked }: PlaneProgress): Op {
     const { inSync } = this.ports.roster;
     const members = inSync.synchronised ? (inSync.current?.members ?? []) : [];
@@ -178,7 +186,10 @@ export class Backups {
     return this.core?.pending(this.ports.roster.inSync.current) ?? null;
   }
 
-  /** After a failover, a backup with another setting or an older release would repeat the datagrams that are not in the log. */
+  /**
+   * Requires all input to be logged while any backup expects that, because it has another setting or an older
+   * release. After a failover, such a backup would repeat the datagrams that are not in the log.
+   */
   private logInputFor(hosts: readonly RankedMember[]): void {
     for (const { node, report } of hosts)
       if (report !== null) this.expectsLog.set(node, report.bypassesLog !== true);
@@ -221,7 +232,7 @@ export class Backups {
 
   private availability(peer: PeerFacts, report: GuestReport, { stream }: PlaneProgress): Availability {
     const { phase, conditions, faults } = report;
-    // A passive backup takes checkpoints without its QEMU.
+    // A passive backup receives checkpoints without its QEMU, so a hung QEMU does not block it.
     const streams = conditions.includes('passive') && hasMember(stream.fed, peer.node);
     const blocked = impairmentOf({ faults: faults.filter((one) => one !== 'QEMU_HUNG' || !streams) });
     if (
@@ -236,7 +247,10 @@ export class Backups {
     return availabilityOf({ ...peer, ready: peer.ready || phase === 'applying' }, facts);
   }
 
-  /** An older passive backup acknowledges checkpoints before they are on its disks. */
+  /**
+   * Returns the members whose disks hold every flushed write that they acknowledge. Older releases are
+   * excluded: as passive backups they acknowledge a checkpoint before it is on their disks.
+   */
   private durable(peers: readonly PeerFacts[]): NodeId[] {
     const { holdsAllOutput, core } = this.options;
     if (!this.ports.hasDisks || !holdsAllOutput || !this.ports.isDurable()) return [];
@@ -246,7 +260,10 @@ export class Backups {
     ];
   }
 
-  /** The entry is repeated for a member whose log may have begun anew behind it, and before it holds back much of the log. */
+  /**
+   * Proposes the in-sync entry again when a member starts to follow, since that member's log may have
+   * restarted after the entry. Also does so before the entry keeps too much of the log from being released.
+   */
   private renewBootableEntry({ commitOp, acked, log }: PlaneProgress): void {
     const before = this.following;
     this.following = maskOf([...acked.keys()].filter((node) => acked[node] !== null));
@@ -263,7 +280,9 @@ export class Backups {
     return this.ports.cpuMismatch?.(node) ?? null;
   }
 
-  /** The members whose resync waits for those of other VMs. Only a primary that serves knows them. */
+  /**
+   * Returns the members whose resync is queued behind those of other VMs. Empty unless this replica serves.
+   */
   queued(survey: Survey, progress: PlaneProgress): NodeId[] {
     const { sessions } = this.ports.transfer;
     if (progress.gate !== 'open') return [];
@@ -273,7 +292,10 @@ export class Backups {
       .filter((node) => !sessions.some(({ peer }) => peer === node));
   }
 
-  /** No resync waits for a turn while clients wait for it. */
+  /**
+   * Whether the member's resync must wait for its turn (resync-turns.ts). A resync that clients are waiting
+   * for is never queued.
+   */
   private queuing(
     { report }: RankedMember,
     survey: Survey,
@@ -291,14 +313,15 @@ export class Backups {
     const { node, report, rank } = member;
     const { phase, conditions, syncOp, faults } = report ?? noGuest;
     const ready = phase === 'running';
-    // With `immediate` output there is no set to leave first, so any but the last backup may be overwritten.
+    // With `immediate` output there is no in-sync set that a backup must leave first, so the guest of any
+    // backup but the last may be overwritten in place.
     const others = successors(survey).filter((other) => other.node !== node);
     const needed = this.core !== null || (others.length === 0 && !conditions.includes('diverged'));
     const staying = others.filter((other) => other.report?.conditions.includes('reserved') === false);
     const joins = this.proposed?.includes(node) === true;
     return {
       node,
-      // An incompatible member gets no checkpoint, and output does not rely on it.
+      // A member with an incompatible CPU gets no checkpoint, and output does not rely on it.
       reachable: report !== null && acked[node] !== null && this.cpuMismatch(node) === null,
       ready,
       whole:
@@ -339,7 +362,10 @@ function outageOf({ now, progress, survey }: LeadingFacts, desired: DesiredState
     : 'failover';
 }
 
-/** A guest that stands for a checkpoint has no output to hold. */
+/**
+ * Returns since when clients have been waiting for output; null: they are not. A guest that is paused for a
+ * checkpoint produces no output to hold, so if it owes a response, the checkpoint request counts instead.
+ */
 function waitsSince({ progress, survey }: LeadingFacts): Milliseconds | null {
   const owes = survey.own.report?.conditions.includes('owes-response') === true;
   return progress.heldSince ?? (owes ? progress.stream.requestedAt : null);

@@ -1,8 +1,9 @@
 /**
  * Replicates console input, which reaches the primary's guest without passing through the log.
  *
- * After input, a passive backup gets an epoch that begins later, and any other a resync. The console shows what followed the input only
- * when no backup that is in sync, or could be without another session, still lacks it. This holds in every output mode.
+ * After each input, a passive backup gets an epoch that begins after it, and every other backup gets a
+ * resync. Console output is held while any backup lacks the input that is in sync, or could get in sync
+ * without another session. This applies in every output mode.
  */
 import type { NodeId } from '../../consensus/types.js';
 import type { Verdict } from '../../guest/verdict.js';
@@ -12,11 +13,14 @@ import type { SessionDriver } from '../sessions/driver.js';
 export interface BarrierPorts {
   readonly transfer: Pick<SessionDriver, 'request'>;
   readonly plane: Pick<DataPlane, 'streamCover'>;
-  /** It gets the checkpoint stream. */
+  /** Whether the peer receives the checkpoint stream. */
   isFed(peer: NodeId): boolean;
-  /** Targets of sessions that may have captured the guest already. */
+  /** The targets of resyncs whose checkpoint may have been captured already. */
   capturedFor(): readonly NodeId[];
-  /** It is reserved for a backup, or its resyncs keep failing. Only a later session can bring it in sync. */
+  /**
+   * Whether the peer is reserved for `falcon backup`, or its resyncs keep failing. Only a later session can
+   * bring such a peer in sync.
+   */
   isSpared(peer: NodeId): boolean;
   /** null: this replica is not the primary. */
   verdict(): Pick<Verdict<NodeId>, 'members'> | null;
@@ -28,7 +32,7 @@ interface Waiter {
 }
 
 interface Lack {
-  /** The last input that the backup has. */
+  /** The number of the last input that the backup has. */
   passed: number;
   resyncing: boolean;
 }
@@ -49,7 +53,10 @@ export class InputBarrier {
     return [...this.lacking.keys()];
   }
 
-  /** The guest here has taken input. Resolves with true when no in-sync backup lacks it, and with false if this replica is deposed first. */
+  /**
+   * Called after the local guest has received console input. Resolves to true once every in-sync backup has
+   * that input, or to false if this replica loses leadership first.
+   */
   request(): Promise<boolean> {
     const number = ++this.requested;
     for (const { node, standing } of this.ports.verdict()?.members ?? []) {
@@ -60,7 +67,7 @@ export class InputBarrier {
     return new Promise((resolve) => this.waiters.push({ number, resolve }));
   }
 
-  /** The backup holds an epoch with the input up to this number. */
+  /** Records that the backup holds an epoch that includes all console input up to the number `input`. */
   covered(peer: NodeId, input: number): void {
     const lack = this.lacking.get(peer);
     if (lack === undefined) return;

@@ -1,4 +1,4 @@
-/** Joins the core of output checking to the data plane and to the other replicas. */
+/** Connects the output-checking core (src/output) to the data plane and to the other replicas. */
 import type { SessionQueue } from '../../backups/session-queue.js';
 import { OutputLedger } from '../../output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/types.js';
@@ -19,11 +19,11 @@ export interface OutputPorts extends Pick<EnginePorts, 'clock' | 'log' | 'fail'>
 
 export class OutputChecks {
   readonly ledger: OutputLedger;
-  /** Heals that were asked for, newest last. */
+  /** How many resyncs have been requested because of a divergence. */
   healsWanted = 0;
   private readonly self: NodeId;
   private readonly ports: OutputPorts;
-  /** Why each member has diverged last. */
+  /** The reason for each member's last divergence. */
   private readonly differences = new Map<NodeId, string>();
 
   constructor(options: LedgerOptions, ports: OutputPorts) {
@@ -54,19 +54,19 @@ export class OutputChecks {
     this.step({ type: 'primary', now: this.ports.clock.now(), view, primary });
   }
 
-  /** The member's guest is a copy of the primary's, or was started anew. */
+  /** Clears the member's divergence, because its guest was resynced, restarted or lost. */
   healed(member: NodeId): void {
     this.ports.resyncs.cancel(member, 'diverged');
     this.step({ type: 'healed', member });
   }
 
-  /** `speaks`: this replica has a whole guest; `others`: members that have one. */
+  /** `runs`: the local guest is running. `others`: the other members whose guests are running. */
   tick(speaks: boolean, others: readonly NodeId[]): void {
     this.step({ type: 'guests', members: speaks ? [this.self, ...others] : others });
     this.step({ type: 'tick', now: this.ports.clock.now() });
   }
 
-  /** Members that have diverged, and whose resync is not due yet. */
+  /** Returns the members that have diverged, and whose resync is not due yet. */
   waiting(now: number): { member: NodeId; inMs: number; why: string }[] {
     const queue = this.ports.resyncs;
     return [...this.differences]
@@ -113,7 +113,7 @@ export class OutputChecks {
           },
         );
         if (effect.yieldsTo.length === 0) return;
-        // Whoever was to be made a copy of this guest may know better.
+        // Cancel the pending resyncs: their targets may be the ones with the correct state.
         for (const member of this.differences.keys()) this.ports.resyncs.cancel(member, 'diverged');
         void this.report(effect.yieldsTo);
         return;

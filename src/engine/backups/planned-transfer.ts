@@ -1,6 +1,7 @@
 /**
- * Prepares an operator's leadership transfer. Under a non-deterministic service a backup is out of sync, or in the middle
- * of a checkpoint, most of the time. So the target gets a checkpoint, and no other begins until it has taken over.
+ * Prepares an operator's leadership transfer. With a non-deterministic service, a backup is out of sync or in
+ * the middle of a checkpoint most of the time. So the target first gets a checkpoint, and no further
+ * checkpoint begins until the target leads.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -12,7 +13,10 @@ interface Plan {
   readonly to: NodeId | null;
   readonly begin: () => void;
   until: Milliseconds | null;
-  /** When the target was last seen loading a checkpoint. The entry that adds it to the in-sync set follows. */
+  /**
+   * When the target was last seen loading a checkpoint. The entry that adds it to the in-sync set follows
+   * shortly after.
+   */
   loadsAt: Milliseconds;
 }
 
@@ -24,7 +28,10 @@ export class PlannedTransfer {
     this.transfer = transfer;
   }
 
-  /** `handOver` is called when the target is ready, or will not become so: then it says why. */
+  /**
+   * Plans a transfer to `to`; null: to any member. `handOver` is called once the target is ready, or once it
+   * is clear that it will not be. In that case `handOver` supplies the reason for the refusal.
+   */
   ask(to: NodeId | null, handOver: () => Promise<TransferOutcome>): Promise<TransferOutcome> {
     if (this.plan !== null)
       return Promise.resolve({ ok: false, to, reason: 'a transfer is under way', code: 'TRANSFER_REFUSED' });
@@ -33,7 +40,11 @@ export class PlannedTransfer {
     });
   }
 
-  /** `checkpoints`: this replica can bring a member into the in-sync set. `proposed`: the set that may be committed at any moment. Returns whether new checkpoints have to wait. */
+  /**
+   * Advances the plan, and returns whether new checkpoints must wait.
+   * `checkpoints`: this replica can bring a member into the in-sync set.
+   * `proposed`: the in-sync set that has been proposed, and may be committed at any moment.
+   */
   tick(
     now: Milliseconds,
     { others }: Survey,
@@ -52,7 +63,7 @@ export class PlannedTransfer {
         (report.phase === 'running' || phaseOf(node) !== undefined),
     );
     const ready = targets.some(({ node, rank }) => rank === 'eligible' && phaseOf(node) === undefined);
-    // The transfer would be abandoned if that set lacked its target.
+    // Wait while the proposed set lacks a target: its commit would abort the transfer.
     const mayLeave =
       proposed !== null && targets.some(({ node, rank }) => rank === 'eligible' && !proposed.includes(node));
     if (checkpoints && mayLeave && now < plan.until) return false;

@@ -1,6 +1,9 @@
 /**
- * Makes the resync of a member that has no guest, or has been away, wait for its turn on both hosts (src/backups/host-turn.ts).
- * The target reports its turn, so no session is open while it waits. Other resyncs are short, and take no turn.
+ * Makes long resyncs take turns with those of other VMs on the same hosts (src/backups/host-turn.ts).
+ *
+ * The resync of a member that has no guest, or has been disconnected, needs a turn on both the source's and
+ * the target's host. The target announces its turn in its report, so no session is open while it waits. Other
+ * resyncs are short, and need no turn.
  */
 import { HostTurn } from '../../backups/host-turn.js';
 import type { Want } from '../../backups/host-turn.js';
@@ -14,10 +17,10 @@ import type { Survey } from '../vm/roster.js';
 export interface TurnFacts {
   readonly now: Milliseconds;
   readonly primary: NodeId | null;
-  /** The gate here is open. */
+  /** This replica's gate is open. */
   readonly serves: boolean;
   readonly survey: Pick<Survey, 'own' | 'others' | 'members'>;
-  /** Of the sessions that this replica is the source of. */
+  /** The targets of the resyncs that this replica is sending. */
   readonly targets: readonly NodeId[];
   readonly receives: boolean;
 }
@@ -29,21 +32,27 @@ export class ResyncTurns {
   private postedAt: Milliseconds = -Infinity;
   /** When this replica last had a primary. */
   private ledAt: Milliseconds = -Infinity;
-  /** When it was last found to be away, and the checkpoint that its guest had then; null: it has caught up since. */
+  /**
+   * When this replica was last found without a guest or without a primary, and its guest's checkpoint at that
+   * time. null: it has caught up since.
+   */
   private away: { readonly at: Milliseconds; readonly syncOp: number } | null = null;
 
-  /** Without a board no resync waits. */
+  /** Without a `board`, no resync waits for a turn. */
   constructor(board: TurnBoard | undefined) {
     this.board = board;
   }
 
-  /** For this member's report, which may announce the loss of its guest before the next tick. */
+  /**
+   * Returns the turn for this member's report. Takes the current `phase`, because a report may announce the
+   * loss of the guest before the next tick.
+   */
   report(phase: GuestPhase): ResyncTurn {
     if (this.board === undefined || (this.away === null && phase !== 'absent')) return 'none';
     return this.has('receive') ? 'granted' : 'waiting';
   }
 
-  /** On the primary: the resync of this member lacks the turn of one of the two hosts. */
+  /** On the primary: whether the member's resync still lacks the turn on either of the two hosts. */
   isQueued({ resyncTurn }: GuestReport): boolean {
     if (this.board === undefined || resyncTurn === 'none') return false;
     return resyncTurn === 'waiting' || !this.has('send');
@@ -72,7 +81,7 @@ export class ResyncTurns {
     if (phase === 'absent' || now - this.ledAt > bounds.turnAwayMs) this.away = { at: now, syncOp };
     if (members.some(({ node, report }) => node === primary && report !== null)) this.ledAt = now;
     if (this.away === null || phase !== 'running') return;
-    // Right after its return it may not know yet that it has left the in-sync set.
+    // A member that has just reconnected may not know yet that it was removed from the in-sync set.
     const inSync = isInSync(own) && now - this.away.at > bounds.turnAwayMs;
     if (inSync || syncOp !== this.away.syncOp) this.away = null;
   }

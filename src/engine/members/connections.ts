@@ -1,20 +1,21 @@
 /**
- * The connections of the fabric to the other members: when one is made, when one that works goes on, and when one is given up.
+ * Manages the fabric connections to the other members: when one is made, kept or dropped.
  *
- * The fabric decides who lives. The end of the bootstrap's connection is a hint: the peer is in doubt, and the fabric is watched for
- * signs of its life. Whoever shows none counts as gone, but its connection stays as it is: a peer that speaks again goes on where
- * it was. A connection is given up only when it broke, when nothing gets through, or when another one is to be made.
+ * Only the fabric decides whether a peer is alive. The loss of the control connection is a hint: the peer
+ * becomes suspected, and the fabric is watched for its activity. A suspected peer without activity counts as
+ * down, but its fabric connection is kept, so it can continue where it left off. A connection is dropped only
+ * when it breaks, when it is stuck, or when a new one replaces it.
  */
 import type { Event, NodeId } from '../../consensus/types.js';
 import type { DataPlane, PlaneEvent, PlaneProgress } from '../../ports/data-plane.js';
 import type { Peers, PeerTrouble } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
-/** Reports that a peer owes before its silence means something. */
+/** A suspected peer counts as down after it has been silent for this many report intervals. */
 const missedReports = 3;
 
 export interface ConnectionsOptions {
-  /** What was on its way when a doubt began has come after a lease. */
+  /** Whatever was in flight when a peer became suspected has arrived within one lease. */
   readonly core: { readonly leaseMs: number };
   readonly reportIntervalMs: number;
   readonly mailSilenceMs: number;
@@ -24,9 +25,9 @@ export interface ConnectionsOptions {
 export interface ConnectionsPorts extends Pick<EnginePorts, 'clock' | 'reconnect' | 'log'> {
   readonly plane: Pick<DataPlane, 'connect' | 'disconnect'>;
   step(event: Event): void;
-  /** The peer may have ended. */
+  /** Called when the peer may have failed. */
   suspect(peer: NodeId, now: number): void;
-  /** The peer's guest counts for nothing until it is told of again. */
+  /** Disregards the peer's guest until the peer's next report. */
   withoutGuest(peer: NodeId): void;
 }
 
@@ -41,7 +42,7 @@ export class Connections {
     this.ports = ports;
   }
 
-  /** A new one, to what may be another process than before. */
+  /** Makes a new connection. The peer may be a different process than before. */
   make(peer: NodeId, connection: Uint8Array, descriptor: Uint8Array): void {
     if (this.peers.connected.has(peer)) this.lose(peer, 'FABRIC_DOWN', 'a new connection takes its place');
     const now = this.ports.clock.now();
@@ -50,7 +51,7 @@ export class Connections {
     this.ports.step({ type: 'peer-up', now, node: peer });
   }
 
-  /** The bootstrap has lost the peer. */
+  /** Marks the peer as suspected, because its control connection was lost. */
   doubt(peer: NodeId): void {
     const now = this.ports.clock.now();
     if (!this.peers.doubt(peer, now)) return;
@@ -58,13 +59,16 @@ export class Connections {
     this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: true });
   }
 
-  /** The bootstrap has met the peer again, and both have the same connection still. */
+  /**
+   * Clears the suspicion: the control connection is back, and both sides still have the same fabric
+   * connection.
+   */
   trust(peer: NodeId): void {
     if (!this.peers.trust(peer)) return;
     this.ports.step({ type: 'peer-doubt', now: this.ports.clock.now(), node: peer, doubted: false });
   }
 
-  /** It is gone already. */
+  /** Records the loss of a connection that the data plane has already closed, or is about to replace. */
   lose(peer: NodeId, code: PeerTrouble['code'], detail: string): void {
     const now = this.ports.clock.now();
     this.peers.down(peer, { code, detail, at: now });
@@ -79,13 +83,13 @@ export class Connections {
     this.lose(peer, code, why);
   }
 
-  /** One over which what is wanted comes no more is made anew. */
+  /** Drops a connection that no longer carries what is needed, and requests a new one. */
   renew(peer: NodeId, code: PeerTrouble['code'], why: string): void {
     this.drop(peer, code, why);
     this.ports.reconnect(peer, why, code === 'FABRIC_DOWN');
   }
 
-  /** The data plane has lost the connection, or cannot feed the peer over it any more. */
+  /** Handles a connection that the data plane has lost, or over which it can no longer replicate the log. */
   onBroken(event: Extract<PlaneEvent, { type: 'stream-broken' | 'feed-lost' }>): void {
     const { peer, code, why } = event;
     if (event.type === 'stream-broken') {
@@ -97,7 +101,7 @@ export class Connections {
     const now = this.ports.clock.now();
     const released = code === 'WAL_RELEASED';
     this.ports.step({ type: 'feed-lost', now, view: event.view, node: peer, released });
-    // On a new connection its log begins anew, further on.
+    // On a new connection, the peer's log restarts at a later op.
     this.renew(peer, code, why);
   }
 
@@ -125,7 +129,8 @@ export class Connections {
     const detail = 'the bootstrap connection closed, and the fabric is silent';
     this.peers.silence(peer, { code: 'FABRIC_DOWN', detail, at: now });
     this.ports.withoutGuest(peer);
-    // If it speaks again, it goes on where it was; but if they meet again first, they begin anew.
+    // If the peer resumes on the fabric, the old connection continues. If the control connection is restored
+    // first, both sides make a new one.
     this.ports.reconnect(peer, detail, false);
   }
 }

@@ -1,4 +1,7 @@
-/** Joins adaptive failure detection (src/consensus/adaptive-lease.ts) to the core and the data plane, and counts unplanned elections. */
+/**
+ * Connects adaptive failure detection (src/consensus/adaptive-lease.ts) to the consensus core and the data
+ * plane, and counts unplanned elections.
+ */
 import { highestStretch, idleStretch, AdaptiveLease, stretched } from '../../consensus/adaptive-lease.js';
 import type { AdaptiveLeaseOptions, Waits } from '../../consensus/adaptive-lease.js';
 import { RoundTrip } from '../../consensus/round-trip.js';
@@ -16,7 +19,7 @@ import type { EnginePorts } from '../types.js';
 export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'speaks'> {
   readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
   readonly peers: Pick<Peers, 'connected' | 'reports'>;
-  /** As the safety settings have them. */
+  /** The lease and the election timeouts of the safety settings, before any stretch. */
   configured(): Waits;
   /** The lease that the data plane grants, before any stretch. */
   grantedLeaseMs(): Milliseconds;
@@ -25,13 +28,13 @@ export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'spe
 
 export interface Rest {
   readonly load: Load;
-  /** As `IdlePace` has it. */
+  /** See `IdlePace.sleepMs`. */
   readonly sleepMs: Milliseconds;
-  /** Its host is short of CPU, so heartbeats should be rarer and may be late. */
+  /** This host is short of CPU, so heartbeats should be rarer and may be late. */
   readonly starved: boolean;
   /** No backup is in sync. */
   readonly alone: boolean;
-  /** The time since the last tick was planned. */
+  /** The time since the last tick was a planned rest, not a stall. */
   readonly slept: boolean;
 }
 
@@ -57,7 +60,7 @@ export class Detection {
     return stretched(this.ports.configured(), this.adaptiveLease.stretch);
   }
 
-  /** Without the stretch of an idle VM. */
+  /** The lease as adapted to false alarms, without the additional stretch of an idle VM. */
   get adaptedLeaseMs(): Milliseconds {
     return this.adaptiveLease.adapted * this.ports.configured().leaseMs;
   }
@@ -66,18 +69,22 @@ export class Detection {
     return { wantsStretch: this.adaptiveLease.wanted(this.ports.clock.now()), electedView: this.electedView };
   }
 
-  /** Unplanned ones, within `electionsWindowMs`. */
+  /** The number of unplanned elections within the last `bounds.electionsWindowMs`. */
   get recentElections(): number {
     const since = this.ports.clock.now() - bounds.electionsWindowMs;
     return [...this.elections.values()].filter((at) => at > since).length;
   }
 
-  /** Before the core learns of a heartbeat that the data plane acknowledged `at`. */
+  /**
+   * Adopts the stretch of a heartbeat that the data plane acknowledged at the time `at`. Must be called
+   * before the consensus core learns of that heartbeat.
+   */
   heard(at: Milliseconds | null, stretch: number): void {
     if (at === null || at <= this.heardAt) return;
     this.heardAt = at;
     const before = this.adaptiveLease.stretch;
-    // Unless a member has asked for it, this stretch is that of a light load, which a successor does not inherit.
+    // Unless a member has requested it, this stretch is due to light load, and a new primary does not inherit
+    // it.
     const isLight =
       stretch === this.stretchFor('light') &&
       stretch > Math.max(this.requestedStretch, this.adaptiveLease.wanted(at));
@@ -85,7 +92,7 @@ export class Detection {
     if (stretch !== before) this.apply();
   }
 
-  /** `planned`: a leadership transfer was under way. */
+  /** Notes a step-down or an election. `planned`: a leadership transfer was in progress. */
   observe(activity: Activity, view: View, planned: boolean): void {
     if (activity.type === 'stepped-down' && !planned) this.adaptiveLease.deposed(this.ports.clock.now());
     if (activity.type !== 'elected' || !['timeout', 'regained'].includes(activity.cause.type)) return;
@@ -93,7 +100,10 @@ export class Detection {
     this.count(view);
   }
 
-  /** A member reports the last unplanned election that it has won. One from before the current view may be long ago. */
+  /**
+   * Counts the last unplanned election that the reporting member has won. An election from before the current
+   * view is ignored, because it may have been long ago.
+   */
   onReport({ electedView }: HostReport, view: View): void {
     if (electedView >= view) this.count(electedView);
   }
@@ -109,7 +119,8 @@ export class Detection {
     const { stretch, adapted } = this.adaptiveLease;
     const forRoundTrip = this.roundTrip.stretchFor(this.ports.grantedLeaseMs());
     const wanted = Math.max(forRoundTrip, this.requestedStretch);
-    // Nobody could take over, so the lease may as well outlast a retransmission to a distant voter.
+    // With no backup in sync a failover is impossible, so the lease may as well be long enough to outlast a
+    // retransmission to a distant voter.
     const forLoss = alone && forRoundTrip > 1 ? 2 * forRoundTrip : 1;
     const { leaseMs } = this.ports.configured();
     this.adaptiveLease.lead({
@@ -125,7 +136,9 @@ export class Detection {
       this.ports.log('info', 'failure detection adapts', { leaseMs: this.adaptedLeaseMs });
   }
 
-  /** Also when the configured times have changed. */
+  /**
+   * Passes the stretch to the data plane and the core. Also called when the configured times have changed.
+   */
   apply(): void {
     const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
     this.ports.plane.setStretch(Math.min(this.adaptiveLease.stretch, highest));
@@ -134,7 +147,7 @@ export class Detection {
 
   private measure(now: Milliseconds, leaseEndsAt: Milliseconds | null): void {
     const leaseMs = this.ports.grantedLeaseMs();
-    // An older member grants no stretch.
+    // A member with an older release grants no stretch, so the time of the heartbeat cannot be derived.
     const known =
       leaseEndsAt !== null &&
       [...this.ports.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
@@ -142,7 +155,7 @@ export class Detection {
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 
-  /** By the other members. */
+  /** The largest stretch that another member requests. */
   private get requestedStretch(): number {
     let requested = 1;
     for (const { wantsStretch } of this.ports.peers.reports.values())

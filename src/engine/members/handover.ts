@@ -1,4 +1,4 @@
-/** A leadership transfer that an operator has asked for, and waits for. */
+/** Tracks one requested leadership transfer, and returns its outcome to the caller. */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { View } from '../../wire/viewstamp.js';
 
@@ -6,7 +6,10 @@ export interface TransferOutcome {
   readonly ok: boolean;
   readonly to: NodeId | null;
   readonly reason: string;
-  /** Refused: nothing was begun. Abandoned: it was begun, and the target does not lead. */
+  /**
+   * `TRANSFER_REFUSED`: the transfer never began. `TRANSFER_ABANDONED`: it began, but the target does not
+   * lead.
+   */
   readonly code: 'TRANSFER_REFUSED' | 'TRANSFER_ABANDONED' | null;
 }
 
@@ -15,7 +18,10 @@ type Result = Omit<TransferOutcome, 'code'>;
 interface Waiter {
   readonly resolve: (outcome: TransferOutcome) => void;
   begun: boolean;
-  /** The core waits for the target no longer. It may lead all the same: it had been told to. */
+  /**
+   * Set when the core has aborted the transfer. The target may still win, if it was already asked to
+   * campaign.
+   */
   givenUp: { readonly result: Result; readonly at: Milliseconds } | null;
 }
 
@@ -23,7 +29,7 @@ export class Handover {
   private readonly outcomeWaitMs: Milliseconds;
   private waiter: Waiter | null = null;
 
-  /** `outcomeWaitMs`: how long a transfer that was given up waits for somebody to lead. */
+  /** `outcomeWaitMs`: how long to wait for a primary to be known after the core has aborted a transfer. */
   constructor(outcomeWaitMs: Milliseconds) {
     this.outcomeWaitMs = outcomeWaitMs;
   }
@@ -32,7 +38,10 @@ export class Handover {
     return this.waiter !== null;
   }
 
-  /** `begin` asks the core; what it refuses at once was never begun. */
+  /**
+   * `begin` submits the transfer to the core. A failure during that call counts as a refusal, not as an
+   * abort.
+   */
   ask(to: NodeId | null, begin: () => void): Promise<TransferOutcome> {
     if (this.waiter !== null) {
       const reason = 'a transfer is under way';
@@ -46,7 +55,7 @@ export class Handover {
     });
   }
 
-  /** What the core says of it. */
+  /** Takes the core's result for the transfer. */
   settle(result: Result, now: Milliseconds): void {
     const { waiter } = this;
     if (waiter === null) return;
@@ -54,7 +63,7 @@ export class Handover {
     else waiter.givenUp = { result, at: now };
   }
 
-  /** Who leads now; null: nobody that this replica knows of. */
+  /** Decides the outcome of an aborted transfer by who leads now. `primary` is null if none is known. */
   tick(now: Milliseconds, view: View, primary: NodeId | null): void {
     const givenUp = this.waiter?.givenUp ?? null;
     if (givenUp === null) return;

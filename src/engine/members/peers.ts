@@ -1,11 +1,14 @@
-/** What an engine knows of the other members beside consensus: connections, what broke them, and their guests. */
+/**
+ * What the engine knows about the other members outside consensus: their connections, why those failed, and
+ * their last reports.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
 import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 
-/** Why a peer's connection, or its feed, came to an end. */
+/** Why a peer's connection, or log replication to it, failed or was refused. */
 export interface PeerTrouble {
   readonly code: string;
   readonly detail: string;
@@ -17,11 +20,13 @@ export interface PeerLinkState {
   readonly breaks: number;
 }
 
-/** What the fabric says of a peer whose bootstrap connection has ended. */
+/**
+ * The state of a suspected peer: one whose control connection was lost, and whose fabric activity is watched.
+ */
 export interface Doubt {
-  /** From here on it is waited for. */
+  /** When the wait for the peer's activity began. */
   since: Milliseconds;
-  /** null: it is not known yet. */
+  /** Whether the peer is alive; null: not known yet. */
   lives: boolean | null;
 }
 
@@ -32,17 +37,19 @@ export class Peers {
   readonly reports = new Map<NodeId, GuestReport>();
   /** Connections made to each peer, counted as the data plane counts them. */
   private readonly generations = new Map<NodeId, number>();
-  /** When a peer's mail came last, and when anything else showed that it lives. */
+  /**
+   * When each peer's last control message arrived (`messageAt`), and its last other activity (`activityAt`).
+   */
   private readonly mailAt = new Map<NodeId, Milliseconds>();
   private readonly lifeAt = new Map<NodeId, Milliseconds>();
-  /** When a follower's log had all that is committed, or grew, last. */
+  /** When each backup's log last grew, or last had all committed entries. */
   private readonly levelAt = new Map<NodeId, Milliseconds>();
   private readonly ackedOp = new Map<NodeId, Op | null>();
   private watchedAt: Milliseconds = 0;
   private readonly links = new Map<NodeId, PeerLinkState>();
   private readonly doubts = new Map<NodeId, Doubt>();
   private settledAt: Milliseconds = 0;
-  /** When each peer's guest was whole last, by its own word. */
+  /** When each peer last reported a running guest. */
   readonly wholeAt = new Map<NodeId, Milliseconds>();
 
   up(peer: NodeId, now: Milliseconds): void {
@@ -51,13 +58,13 @@ export class Peers {
     this.lifeAt.set(peer, now);
     this.levelAt.set(peer, now);
     this.generations.set(peer, (this.generations.get(peer) ?? 0) + 1);
-    // Whoever is there now has not said how its guest is.
+    // The peer may be a new process, so its last report is void.
     this.reports.delete(peer);
     this.connected.add(peer);
   }
 
   down(peer: NodeId, trouble: PeerTrouble): void {
-    // Why a silent one broke has been noted already.
+    // The failure of a peer that was found silent has been recorded already.
     const news = this.reaches(peer);
     this.connected.delete(peer);
     if (news) this.note(peer, trouble, true);
@@ -65,52 +72,63 @@ export class Peers {
     this.doubts.delete(peer);
   }
 
-  /** It is connected still, and says nothing: what it said of its guest holds no more. */
+  /** Records that the peer is silent although still connected. Its last report is void. */
   silence(peer: NodeId, trouble: PeerTrouble): void {
     this.note(peer, trouble, true);
     this.reports.delete(peer);
   }
 
-  /** Connected, and not found silent. */
+  /** Whether the peer is connected, and has not been found silent. */
   reaches(peer: NodeId): boolean {
     return this.connected.has(peer) && this.doubts.get(peer)?.lives !== false;
   }
 
-  /** Connected, and not in doubt. */
+  /** Whether the peer is connected, and not suspected. */
   isTrusted(peer: NodeId): boolean {
     return this.connected.has(peer) && !this.doubts.has(peer);
   }
 
-  /** It is reached, and has shown a sign of life after `since`. */
+  /** Whether the peer is reachable, and has shown activity after `since`. */
   isHeard(peer: NodeId, since: Milliseconds): boolean {
     return this.reaches(peer) && Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0) > since;
   }
 
-  /** Before `isHeard` is asked between two ticks, which may be far apart. */
+  /**
+   * Records the activity that the data plane has seen. Call it before using `isHeard` between two ticks,
+   * which may be far apart.
+   */
   noteLife({ heard, wordsAt }: LinkProgress): void {
     if (heard !== null) this.lifeAt.set(heard.from, Math.max(heard.at, this.lifeAt.get(heard.from) ?? 0));
     for (const peer of this.connected)
       this.lifeAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.lifeAt.get(peer) ?? 0));
   }
 
-  /** The peer may have ended: from now on the fabric is watched for signs of its life. False: it is not connected. */
+  /**
+   * Marks the peer as suspected, and starts to watch the fabric for its activity. Returns false if the peer
+   * is not connected.
+   */
   doubt(peer: NodeId, now: Milliseconds): boolean {
     if (this.connected.has(peer)) this.doubts.set(peer, { since: now, lives: null });
     return this.connected.has(peer);
   }
 
-  /** It has been met again: the bootstrap will tell when it ends. Returns whether it was in doubt. */
+  /**
+   * Clears the suspicion, because the control connection is back and will signal the next failure. Returns
+   * whether the peer was suspected.
+   */
   trust(peer: NodeId): boolean {
     return this.doubts.delete(peer);
   }
 
   /**
-   * Those in doubt of whom it is known now, or known otherwise than before, whether they live. To be called behind `silent`, which
-   * notes the signs. `proofMs`: what was on its way when the doubt began has come by then. `silenceMs`: who lives is heard within it.
+   * Returns the suspected peers that were newly found alive (true) or dead (false). Call it after `silent`,
+   * which records their activity.
+   * `proofMs`: activity within this time after the suspicion proves nothing, as it may have been in flight.
+   * `silenceMs`: a live peer shows activity at least this often.
    */
   settleDoubts(now: Milliseconds, proofMs: Milliseconds, silenceMs: Milliseconds): [NodeId, boolean][] {
     const settled: [NodeId, boolean][] = [];
-    // What came while this process stood still has not been read yet.
+    // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
     const stood = now - this.settledAt > silenceMs / 4;
     this.settledAt = now;
     for (const [peer, doubt] of this.doubts) {
@@ -125,7 +143,7 @@ export class Peers {
     return settled;
   }
 
-  /** Connected members that have shown a sign of life within `ms`, and nothing else since. */
+  /** Returns the connected members that are not suspected, and have shown activity within the last `ms`. */
   lively(now: Milliseconds, ms: Milliseconds): NodeId[] {
     const isLively = (peer: NodeId): boolean =>
       !this.doubts.has(peer) && now - (this.lifeAt.get(peer) ?? -Infinity) < ms;
@@ -137,7 +155,9 @@ export class Peers {
     if (report.phase === 'running') this.wholeAt.set(peer, now);
   }
 
-  /** Refusals repeat themselves: since when counts. */
+  /**
+   * Records a refused connection. Refusals repeat, so only the first with each code is kept, with its time.
+   */
   refused(peer: NodeId, trouble: PeerTrouble): void {
     if (this.link(peer).trouble?.code !== trouble.code) this.note(peer, trouble, false);
   }
@@ -146,15 +166,21 @@ export class Peers {
     this.mailAt.set(peer, now);
   }
 
-  /** All members send mail at short intervals. null: it has not come to that yet. */
+  /**
+   * When the peer's last control message arrived; null: it has never been connected. All members send
+   * messages at short intervals.
+   */
   heardAt(peer: NodeId): Milliseconds | null {
     return this.mailAt.get(peer) ?? null;
   }
 
   /**
-   * Connected members that live and to whom, or from whom, something does not get through for longer than `silenceMs`:
-   * mail, which all send at short intervals, or committed entries (`ackMs`). A record that was damaged in a ring, by a late write
-   * of an earlier connection say, is waited for for ever: only a new connection has an end of it.
+   * Returns the members that are alive, but whose connection is stuck. Either no control message has arrived
+   * for `silenceMs`, although all members send them at short intervals, or the member has acknowledged none
+   * of the committed entries that it lacks for `ackMs`.
+   *
+   * This happens when a record in a ring is damaged, for example by a late write of an earlier connection.
+   * The reader would wait for that record for ever, and only a new connection ends the wait.
    */
   silent(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
     const { acked, commitOp } = progress;
@@ -165,7 +191,7 @@ export class Peers {
       if (op !== null && moved) this.lifeAt.set(peer, now);
       if (op === null || op >= commitOp || moved) this.levelAt.set(peer, now);
       this.ackedOp.set(peer, op);
-      // What came while this process stood still has not been read yet.
+      // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
       if (now - this.watchedAt > silenceMs / 4) {
         this.mailAt.set(peer, now);
         this.levelAt.set(peer, now);
@@ -175,12 +201,13 @@ export class Peers {
     return [...this.connected].filter(
       (peer) =>
         (this.lifeAt.get(peer) ?? 0) - (this.mailAt.get(peer) ?? 0) > silenceMs ||
-        // By its mail it lives; one that is paused is none of this.
+        // The peer's messages show that it is alive. A paused peer sends none, and so meets neither
+        // condition.
         (this.mailAt.get(peer) ?? 0) - (this.levelAt.get(peer) ?? 0) > ackMs,
     );
   }
 
-  /** What an earlier incarnation of the peer said must not be taken for this one's word. */
+  /** Whether `generation` is the peer's current connection. Messages from an earlier one must be ignored. */
   isCurrent(peer: NodeId, generation: number): boolean {
     return generation === this.generations.get(peer);
   }

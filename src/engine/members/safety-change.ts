@@ -1,6 +1,7 @@
 /**
- * Carries out changes of what members rely on of each other: what the log says of it (consensus/safety.ts) counts here, in the data
- * plane and on disk before any other member hears that it does; the primary drives a change on, or gives it up.
+ * Changes the safety settings (src/consensus/safety.ts) while the cluster runs. Each member applies a
+ * committed step locally, in its data plane and on disk before it reports that step to any other member. The
+ * primary completes the change once all members have reported it, or aborts it after a timeout.
  */
 import { pack } from 'msgpackr';
 
@@ -36,7 +37,7 @@ export interface SafetyPorts
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;
   readonly peers: Pick<Peers, 'connected' | 'reaches'>;
   readonly latency: FsyncTimes;
-  /** The times to wait for have changed. */
+  /** Called when the lease and the election timeouts may have changed. */
   retimed(): void;
   view(): View;
 }
@@ -45,14 +46,23 @@ export class SafetyChange {
   state: SafetyState;
   private readonly core: EngineOptions['core'];
   private readonly ports: SafetyPorts;
-  /** What peers have said over the connection that they have now. */
+  /** The state that each peer has reported over its current connection. */
   private readonly told = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
-  /** How often those were asked that have said nothing yet: what they said may have come before the connection was known here. */
+  /**
+   * How often each peer that has not reported yet was polled. Its first report may have been dropped, because
+   * it arrived before this replica knew of the connection.
+   */
   private readonly asked = new Map<NodeId, number>();
   private readonly job: StoreJob;
-  /** What the log has said. It becomes `state` once it is stored, and the change waits for this member until then. */
+  /**
+   * The newest committed state. It becomes `state` once it is stored, and until then the change waits for
+   * this member.
+   */
   private known: SafetyState;
-  /** The log must be on disk, and what was acknowledged before is not there yet: until then nobody hears that this member goes by `state`. */
+  /**
+   * The new settings require the log on disk, but entries acknowledged earlier are not fsynced yet. Until
+   * they are, this member does not report `state` to its peers.
+   */
   private isForcing = false;
   private since: Milliseconds;
   private nextAt: Milliseconds = 0;
@@ -62,17 +72,21 @@ export class SafetyChange {
     this.job = new StoreJob('CHANGE_REFUSED: safety settings cannot change', ports);
     this.core = core;
     this.ports = ports;
-    // A change that was under way has all its time again: whoever has adopted it may come back last.
+    // A change in progress gets its full timeout again: a member that has adopted it may be the last to
+    // restart.
     this.since = ports.clock.now();
   }
 
-  /** A learner may be a voter at any moment. */
+  /** All other members. Learners are included, because they may become voters at any moment. */
   private get others(): readonly NodeId[] {
     const { members, learners = [], self } = this.core;
     return [...members, ...learners].filter((member) => member !== self);
   }
 
-  /** On the primary. Returns whom the change would have to wait for; empty: it has been proposed, or is in force. */
+  /**
+   * Proposes a change, on the primary. Returns the members that prevent it, because they are unreachable,
+   * have not reported or are too old. Empty: the change has been proposed, or is already in force.
+   */
   ask(to: Safety): readonly NodeId[] {
     const { count, inForce: from } = this.state;
     const version = versionFor(from, to);
@@ -97,7 +111,7 @@ export class SafetyChange {
     if (theirs === null || !Number.isSafeInteger(view))
       return this.ports.log('warn', 'malformed mail', { from });
     this.told.set(from, { state: theirs, view: view as View });
-    // Its log may have begun anew behind the entries that said so.
+    // Accept a newer state from a peer: the local log may have restarted after the entries that led to it.
     if (isNewer(theirs, this.known)) this.learn(theirs);
     else if (heard !== true || isNewer(this.state, theirs)) this.tell(from);
   }
@@ -108,7 +122,7 @@ export class SafetyChange {
     this.tell(peer);
   }
 
-  /** All members have said that they go by the same. */
+  /** Whether no change is pending, and all other members have reported the same settings. */
   get isShared(): boolean {
     const { count, next } = this.state;
     return this.others.every((member) => {
@@ -117,10 +131,10 @@ export class SafetyChange {
     });
   }
 
-  /** `leads`: the view that this replica leads; null: none. `forced`: as PlaneProgress has it. */
+  /** `leads`: the view that this replica leads; null: none. `fsynced`: see `PlaneProgress.forced`. */
   tick(now: Milliseconds, leads: View | null, forced: boolean): void {
     const { count, next } = this.state;
-    // Mail may be lost.
+    // Messages may be lost, so the state is broadcast for a while after a change has ended.
     const isOver = next === null && now > this.since + bounds.safetyToldMs;
     if (now < this.nextAt) return;
     this.nextAt = now + bounds.safetyRetryMs;
@@ -129,11 +143,13 @@ export class SafetyChange {
     if (count === 0 || isOver) return this.askSilent();
     this.tellAll();
     if (next === null || leads === null) return;
-    // Whoever has gone on to another view may have voted by the old times. Of an earlier one it may lead, by itself.
+    // Only reports from this view count. A member in a later view may have voted under the old timeouts, and
+    // one in an earlier view may still be leading that view.
     const all = this.others.every((member) => {
       const said = this.told.get(member);
       if (said?.state.count !== count || said.view !== leads) return false;
-      // A member that restarts does not replay its log, so it can miss an announcement and accept another with that count.
+      // Compare the settings too. A member that restarts does not replay its log, so it can miss an
+      // announcement and accept another with the same count.
       return said.state.next !== null && sameSafety(said.state.next, next);
     });
     if (all && !this.isForcing) this.propose({ step: 'adopt', count });
@@ -146,7 +162,7 @@ export class SafetyChange {
     return this.job.idle();
   }
 
-  /** One that runs an older release never answers. */
+  /** Polls the peers that have not reported. Attempts are limited, because an older release never answers. */
   private askSilent(): void {
     for (const peer of this.ports.peers.connected) {
       const times = this.asked.get(peer) ?? 0;
@@ -182,7 +198,7 @@ export class SafetyChange {
     this.ports.retimed();
     this.since = now;
     this.nextAt = 0;
-    // In the order of the commands: whoever hears of it finds it done.
+    // The data plane runs commands in order, so it has applied the settings before it sends these messages.
     this.tellAll();
   }
 
@@ -191,7 +207,7 @@ export class SafetyChange {
       () => this.ports.logIsForced(),
       () => {
         this.isForcing = false;
-        // The others may have given up asking.
+        // Restart the broadcast period: the other members may have stopped polling.
         this.since = this.ports.clock.now();
       },
     );

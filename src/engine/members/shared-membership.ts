@@ -1,8 +1,10 @@
 /**
- * Replicates the membership (src/consensus/membership.ts). A member learns it from the log, from mail or from a hello. It
- * stores it, and gives it to the core and the data plane, before it tells anybody that it has it.
+ * Replicates the membership (src/consensus/membership.ts). A member learns it from the log, from a control
+ * message or from a handshake. The member stores it, and passes it to the core and the data plane, before it
+ * reports it to any peer.
  *
- * Until the first change nothing is stored or sent. The entries are of the kind `safety`, as those of the cluster record.
+ * Nothing is stored or sent until the first change. The entries have the kind `safety`, like those of the
+ * cluster record.
  */
 import { pack } from 'msgpackr';
 
@@ -28,20 +30,20 @@ export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'keepM
   readonly peers: Pick<Peers, 'connected'>;
   step(event: Event): void;
   view(): View;
-  /** The member is none any more: its connection ends, and its guest counts for nothing. */
+  /** Called when a member has been removed: its connection must be dropped, and its guest disregarded. */
   left(member: NodeId): void;
 }
 
 export class SharedMembership {
   current: Membership;
   seats: Seats;
-  /** By peer, over its present connection. */
+  /** The membership that each peer has stored, as reported over its current connection. */
   readonly stored = new Map<NodeId, Stored>();
   private readonly self: Member;
   private readonly ports: MembershipPorts;
   private readonly intervalMs: Milliseconds;
   private readonly job: StoreJob;
-  /** It is adopted once it is stored. */
+  /** A committed membership that is being stored. It takes effect once it is on disk. */
   private pending: { readonly next: Membership; readonly view: View } | null = null;
   private nextAt: Milliseconds = 0;
 
@@ -55,7 +57,9 @@ export class SharedMembership {
     if (hasChanged(this.current)) this.tellPlane();
   }
 
-  /** `core` with members, learners and witnesses that follow the membership. */
+  /**
+   * Returns `core` with `members`, `learners` and `witnesses` as getters that track the current membership.
+   */
   follow(core: CoreOptions): CoreOptions {
     const live = (key: keyof Seats): PropertyDescriptor => ({ enumerable: true, get: () => this.seats[key] });
     return Object.defineProperties(
@@ -64,7 +68,7 @@ export class SharedMembership {
     );
   }
 
-  /** A full log drops it: the caller repeats. */
+  /** A full log drops the proposal, so the caller must repeat it. */
   propose(membership: Membership): void {
     this.ports.plane.propose(entryKinds.safety, pack({ membership }));
   }
@@ -84,19 +88,22 @@ export class SharedMembership {
     if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.tell(from, false);
   }
 
-  /** The handshake lets a peer in only if both have the same version. */
+  /** The handshake admits a peer only if it has the same version of the membership. */
   onPeerUp(peer: NodeId): void {
     this.note(peer, { membership: this.current, view: 0 });
   }
 
-  /** `next` is committed. */
+  /** Stores and adopts `next`, which must be committed, unless it is outdated. */
   learn(next: Membership): void {
     if (!adopts(this.self, this.pending?.next ?? this.current, next)) return;
     this.pending = { next, view: next.view };
     this.store();
   }
 
-  /** This member goes on alone, in a view above `view`. Only the operator's command repeats a failed attempt: a majority may return. */
+  /**
+   * Makes this member the only one, in a view above `view` (`falcon recover`). A failed write is not retried
+   * automatically, because a majority may return meanwhile. Only the operator's command repeats it.
+   */
   recover(view: View): void {
     const next = recovered(this.current, this.self);
     this.job.attempt(
@@ -117,7 +124,10 @@ export class SharedMembership {
     return this.job.idle();
   }
 
-  /** `leads`: the view that this replica leads; null: none. Mail may be lost, so those who lag are asked again. */
+  /**
+   * `leads`: the view that this replica leads; null: none. Messages may be lost, so peers that have not
+   * confirmed the current membership are asked again.
+   */
   tick(now: Milliseconds, leads: View | null): void {
     this.store();
     if (now < this.nextAt || !hasChanged(this.current)) return;
@@ -152,7 +162,7 @@ export class SharedMembership {
       this.stored.delete(id);
       this.ports.left(id);
     }
-    // The core first: a primary that has to resign does so before the data plane counts by the new voters.
+    // Inform the core first: a primary that must resign does so before the data plane counts the new voters.
     const now = this.ports.clock.now();
     this.ports.step({
       type: 'members',

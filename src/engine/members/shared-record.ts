@@ -1,8 +1,9 @@
 /**
- * Replicates the cluster record (src/guest/record.ts). A change is an entry of the log. A member stores it, and acts on
- * it, before it tells the others that it has it; the change is complete when a majority has told so.
+ * Replicates the cluster record (src/guest/record.ts). Each change is a log entry. A member stores and
+ * applies the change before it reports it to the others. The change is complete once a majority has reported
+ * it.
  *
- * The entries are of the kind `safety`. Members of protocol 10 skip those that they cannot read.
+ * The entries have the kind `safety`. Members of protocol 10 skip such entries if they cannot decode them.
  */
 import { pack } from 'msgpackr';
 
@@ -36,7 +37,7 @@ export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'speaks' |
 interface Change {
   readonly part: ClusterRecord;
   readonly view: View;
-  /** Members of an older protocol that the caller tells itself. */
+  /** Members with an older protocol that count as having the change. The caller is responsible for them. */
   readonly vouched: readonly NodeId[];
   readonly until: Milliseconds;
   readonly resolve: (outcome: ChangeOutcome) => void;
@@ -45,10 +46,13 @@ interface Change {
 export class SharedRecord {
   private readonly options: EngineOptions;
   private readonly ports: RecordPorts;
-  /** What the log has said, and how much of that is stored here. */
+  /**
+   * `known` has all committed changes that this member has learnt of. `stored` is the part that is on its
+   * disk.
+   */
   private known: ClusterRecord;
   private stored: ClusterRecord;
-  /** What each peer has stored, as it has told over its present connection. */
+  /** The record that each peer has stored, as reported over its current connection. */
   private readonly told = new Map<NodeId, ClusterRecord>();
   private readonly job: StoreJob;
   private change: Change | null = null;
@@ -72,7 +76,7 @@ export class SharedRecord {
     return members.filter((node) => covers(copyOf(node), this.known)).length >= majorityOf(members.length);
   }
 
-  /** On the primary of `view`. One change at a time. */
+  /** Commits a change. Called on the primary of `view`. Only one change runs at a time. */
   commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
     if (this.change !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
@@ -82,17 +86,20 @@ export class SharedRecord {
     });
   }
 
-  /** A full log drops it: the caller repeats. */
+  /** A full log drops the proposal, so the caller must repeat it. */
   propose(entry: Partial<RecordEntry>): void {
     this.ports.plane.propose(entryKinds.safety, pack({ ...emptyRecord, ...entry }));
   }
 
-  /** A replacement that a primary of protocol 10 has made without the log. */
+  /** Records a host replacement that a primary of protocol 10 has made outside the log. */
   adopt(host: MemberHost): void {
     this.learn({ ...emptyRecord, hosts: [host] });
   }
 
-  /** From a member that is refused for its shape, and so sends no mail. */
+  /**
+   * Records a shape learnt from a member whose connection is refused because the shapes differ. Such a member
+   * cannot send its record in a control message.
+   */
   adoptShape(shape: ShapeOrder): void {
     this.learn({ ...emptyRecord, shape });
   }
@@ -101,7 +108,7 @@ export class SharedRecord {
     return this.isShared({ part: { ...emptyRecord, ...part }, vouched: [] });
   }
 
-  /** null: it is an entry of another sort. */
+  /** Applies a committed entry, and returns it; null: it is not an entry of the cluster record. */
   onEntry(payload: Uint8Array): RecordEntry | null {
     const entry = unpacked(payload);
     if (!isRecordEntry(entry)) return null;
@@ -136,7 +143,9 @@ export class SharedRecord {
     this.spread();
   }
 
-  /** At a stop. What was learnt during the last write gets one attempt. */
+  /**
+   * Waits for the current write, at a stop. Changes learnt during that write get one attempt to be stored.
+   */
   async idle(): Promise<void> {
     await this.job.idle();
     if (this.known === this.stored) return;
@@ -184,7 +193,10 @@ export class SharedRecord {
     );
   }
 
-  /** A member that is being replaced does not count. */
+  /**
+   * Whether a majority, including this member, has stored `part`. A member that `part` replaces does not
+   * count.
+   */
   private isShared({ part, vouched }: Pick<Change, 'part' | 'vouched'>): boolean {
     const { members, self } = this.options.core;
     const has = (node: NodeId): boolean =>

@@ -1,6 +1,7 @@
 /**
- * How long an fsync takes on each member. A member times its volume probes and reports the result. Deadlines that cover
- * fsyncs grow with it (../deadlines.ts), and shrink again a few probes after the storage has recovered.
+ * Tracks how long an fsync takes on each member. A member times its volume probes and reports the result.
+ * Deadlines that cover fsyncs grow with that latency (../deadlines.ts), and shrink again a few probes after
+ * the storage has recovered.
  */
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -21,7 +22,7 @@ export interface StorageLatencyPorts extends Pick<EnginePorts, 'clock'> {
 }
 
 export class StorageLatency {
-  /** What deadlines allow for one fsync: on this member, and on the slowest that is reachable. */
+  /** The time that deadlines allow for one fsync: on this member, and on the slowest reachable member. */
   ownMs: Milliseconds = 0;
   slowestMs: Milliseconds = 0;
   private readonly ports: StorageLatencyPorts;
@@ -33,7 +34,7 @@ export class StorageLatency {
     this.ports = ports;
   }
 
-  /** All recent probes of one volume here took at least so long. */
+  /** The latency that all recent probes reached or exceeded, on the slower of the log and image volumes. */
   get sustainedMs(): Milliseconds {
     return Math.max(Math.min(...this.log), Math.min(...this.images));
   }

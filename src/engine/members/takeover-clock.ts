@@ -1,16 +1,16 @@
-/** Times of the last take-over, for the report: how long each part of it took, in milliseconds. */
+/** Times the phases of the last failover, for `falcon status`. All durations are in milliseconds. */
 
 export interface Takeover {
   readonly view: number;
   /** When the gate opened, on the engine's clock. */
   readonly openedAt: number;
-  /** From the last heartbeat of the old primary to standing for election. */
+  /** From the old primary's last heartbeat until this replica became a candidate. */
   readonly detectMs: number;
-  /** To being elected, view-start appended. */
+  /** From then until it was elected, and had appended its view-start entry. */
   readonly electMs: number;
-  /** To the guest having taken all input of earlier views. */
+  /** From then until its guest had consumed all input of earlier views. */
   readonly catchUpMs: number;
-  /** To the first frame that may leave. */
+  /** From then until the gate opened. */
   readonly gateMs: number;
 }
 
@@ -44,7 +44,7 @@ export class TakeoverClock {
   }
 
   gateOpened(view: number, at: number): void {
-    // Another guest was booted in the same view.
+    // The gate opens again when the VM reboots within a view. That is not a failover.
     if (this.last?.view === view) return;
     const leadingAt = this.leadingAt ?? at;
     const candidateAt = Math.min(this.candidateAt ?? leadingAt, leadingAt);

@@ -1,4 +1,7 @@
-/** Makes this member's disks as large as the cluster record says, also when it learns of that after a restart. */
+/**
+ * Grows this member's disks to the sizes in the cluster record, even if it learns of them only after a
+ * restart.
+ */
 import type { Milliseconds } from '../../consensus/types.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { bounds } from '../../lib/bounds.js';
@@ -15,7 +18,7 @@ export interface GrowthPorts extends Pick<EnginePorts, 'guest' | 'log' | 'clock'
 
 export class DiskGrowth {
   private readonly ports: GrowthPorts;
-  /** In MiB, by name: what a tool of the release before has asked of this member alone. */
+  /** Sizes in MiB, by disk name, that a tool of the previous release has requested from this member alone. */
   private readonly asked = new Map<string, number>();
   private failed: { readonly why: string; readonly retryAt: Milliseconds } | null = null;
 
@@ -23,7 +26,7 @@ export class DiskGrowth {
     this.ports = ports;
   }
 
-  /** Why the last attempt failed; null: it did not. */
+  /** Why the last attempt failed; null: it succeeded, or there was none. */
   get failure(): string | null {
     return this.failed?.why ?? null;
   }

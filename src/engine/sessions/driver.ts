@@ -1,6 +1,7 @@
 /**
- * The one driver of a replica's sessions. The pure cores (src/transfer) decide. It carries out the steps that all kinds share,
- * and passes the others to the kind's `*-steps.ts`. What takes time comes back as an answer with the session's number.
+ * Drives all sessions of a replica. The pure cores in src/transfer decide. The driver carries out the steps
+ * that all kinds of session share, and passes the rest to the `*-steps.ts` of the kind. The result of an
+ * asynchronous step returns to the cores as an `Answer` with the session's id.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { SessionQueue } from '../../backups/session-queue.js';
@@ -45,11 +46,13 @@ export class SessionDriver implements SessionContext {
   readonly target: ResyncTargetSteps;
   private readonly source: ResyncSourceSteps;
   private readonly verification: VerifySteps;
-  /** null: there are no disks here. */
+  /** null: this member has no disks. */
   private readonly lastSync: LastSyncSteps | null;
   private readonly cores: { readonly source: TransferSource; readonly target: TransferTarget };
   private readonly ports: SessionPorts;
-  /** Work that no session may run beside: waiting for them to end, or under way. */
+  /**
+   * Work that must not overlap a session: a function while it waits for sessions to end, and then `running`.
+   */
   private exclusive: ((guest: GuestRunner) => Promise<void>) | 'running' | null = null;
   private opening: { readonly session: number; readonly since: Milliseconds } | null = null;
   private stopped = false;
@@ -97,7 +100,7 @@ export class SessionDriver implements SessionContext {
     return this.source.records;
   }
 
-  /** Those of which it is the source now, the oldest first. */
+  /** The running resyncs of which this replica is the source, oldest first. */
   get sessions(): SourceStatus[] {
     return this.cores.source.running;
   }
@@ -110,7 +113,7 @@ export class SessionDriver implements SessionContext {
     return this.cores.target.status;
   }
 
-  /** A session runs, or the guest is still being told something. */
+  /** Whether a session is running, or the guest's command queue is still busy. */
   get active(): boolean {
     return this.inSession || this.ports.queue.busy;
   }
@@ -129,12 +132,15 @@ export class SessionDriver implements SessionContext {
     this.verification.settle(null);
   }
 
-  /** Asks for a session with the member. One that runs already may do. */
+  /** Requests a session with the peer. A session that is already running may satisfy the request. */
   ask(peer: NodeId, cause: SessionRequest['cause'], from = 0): void {
     this.step(this.cores.source, { type: 'request', now: this.ports.now(), peer, cause, from });
   }
 
-  /** Waits for a session that begins after this call. null: this replica is the source no more. */
+  /**
+   * Requests a resync, and waits for one that begins after this call. null: this replica is no longer the
+   * source.
+   */
   async request(peer: NodeId, cause: Cause, from = 0): Promise<TransferRecord | null> {
     const earlier = this.sessions.find((one) => one.peer === peer)?.session;
     const next = (): Promise<TransferRecord | null> => {
@@ -146,7 +152,10 @@ export class SessionDriver implements SessionContext {
     return record !== null && record.session === earlier ? next() : record;
   }
 
-  /** Compares this guest with the peer's, after a resync that runs; refused if that takes longer than `progressWaitMs`. */
+  /**
+   * Compares the local guest with the peer's. Waits for a running resync first, and is refused if that takes
+   * longer than `progressWaitMs`.
+   */
   verify(peer: NodeId): Promise<VerifyOutcome> {
     return new Promise((resolve) => {
       if (this.stopped) return resolve(null);
@@ -161,12 +170,15 @@ export class SessionDriver implements SessionContext {
       if (session.kind === kind) this.answer(session.id, { type: 'failed', why });
   }
 
-  /** Ends this replica's sessions as a source, and then does `work`. Ignored while other such work is pending. */
+  /**
+   * Ends the sessions of which this replica is the source, and then runs `work`. The call is ignored while
+   * other such work is pending.
+   */
   betweenSessions(work: (guest: GuestRunner) => Promise<void>): void {
     this.exclusive ??= work;
   }
 
-  /** Makes a passive guest here run, unless a session is replacing it. */
+  /** Activates the local guest if it is passive, unless a resync is replacing it. */
   activate(why: string): void {
     if (this.receiving === null) this.target.passive.activate(why);
   }
@@ -179,7 +191,10 @@ export class SessionDriver implements SessionContext {
     return this.cores.source.isOutpaced(peer, this.ports.now());
   }
 
-  /** For how long a session has been waiting for its lane to open; 0: none is. To be asked on every tick. */
+  /**
+   * Returns how long a session has been waiting for its lane to open; 0: none is waiting. Call it on every
+   * tick.
+   */
   openingMs(now: Milliseconds): Milliseconds {
     const { source, target } = this.cores;
     const all = [
@@ -199,14 +214,16 @@ export class SessionDriver implements SessionContext {
     const now = this.ports.now();
     const { view, peers } = facts;
     const runs = keeper.runs && this.exclusive === null;
-    // A passive guest has no mark, and must not replace one that has (src/guest/adoption.ts).
+    // A passive guest has no mark, and must not replace a marked guest (src/guest/adoption.ts).
     const able = facts.leads && runs && !keeper.has('passive');
     const suspected = keeper.has('suspected');
-    // Nobody else knows of the request.
+    // Release the callers that wait for a resync: no other replica knows of their requests.
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
     const primary = facts.leads ? null : facts.primary;
     const follows = primary !== null && primary !== this.options.core.self;
-    // A guest that may hang must not replace one that does better. Beside a client that rightly waits, none does.
+    // Choose the peers that no resync may overwrite. Before a leadership transfer, these are all running
+    // guests. Otherwise a guest that may be hung (`quiet`) must not overwrite a responsive one. If a request
+    // legitimately takes long, no peer is responsive, so none is spared.
     const spared = peers
       .filter(({ ready, responsive }) =>
         facts.holdsBack ? ready : keeper.has('quiet') && responsive === true,
@@ -217,7 +234,7 @@ export class SessionDriver implements SessionContext {
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
-    // The work resumes the guest, which must have loaded its checkpoint by then, or be stopped.
+    // The work resumes the guest, so a passive guest must first load its checkpoint, or be stopped.
     if (keeper.has('passive')) return this.activate('its disks change');
     this.exclusive = 'running';
     this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
@@ -227,7 +244,7 @@ export class SessionDriver implements SessionContext {
     const message = decodeSessionMail(bytes);
     const now = this.ports.now();
     if (message === null) return this.ports.log('warn', 'malformed mail', { from });
-    // The request is repeated.
+    // A passive guest is activated first. The source repeats its request.
     if (message.type === 'verify' && this.ports.keeper.has('passive'))
       return this.activate('it is to be verified');
     this.dispatch({ type: 'mail', now, from, message });
@@ -238,7 +255,7 @@ export class SessionDriver implements SessionContext {
     this.dispatch({ type: 'peer-down', now: this.ports.now(), peer });
   }
 
-  /** The guest has ended, or another one boots. */
+  /** Called when the local guest has stopped, or a new one boots. */
   onGuestEnded(): void {
     this.abort('resync', 'source', "the source's guest has stopped");
     this.abort('resync', 'target', 'the guest has ended');
@@ -246,14 +263,14 @@ export class SessionDriver implements SessionContext {
   }
 
   onPlaneEvent(event: TransferPlaneEvent): void {
-    // The data plane has forgotten what has changed.
+    // The data plane has lost track of the dirty pages, so the common bases are void.
     if (event.type === 'transfer-failed' && event.code === 'PAGE_SET') this.ports.queue.bases.clear();
     for (const steps of [this.lastSync, this.source, this.target]) steps?.observe(event);
     const answer = answerOf(event);
     if (answer !== null) this.answer(event.session, answer);
   }
 
-  /** A session has paused the guest here, or is about to. */
+  /** Whether a session has paused the local guest, or is about to. */
   get pauses(): boolean {
     const paused = this.sessions.some(({ phase }) =>
       ['pausing', 'final', 'sending', 'resuming'].includes(phase),
@@ -261,13 +278,13 @@ export class SessionDriver implements SessionContext {
     return paused || this.receiving !== null || this.verifies;
   }
 
-  /** What has arrived may be being put in place. */
+  /** Whether received data may currently be being applied to the guest or its disks. */
   get applies(): boolean {
     const phase = this.receiving?.phase;
     return phase === 'applying' || phase === 'loading' || this.find('last-sync', 'target') !== null;
   }
 
-  /** A resync or a verification runs. */
+  /** Whether a resync or a verification is running. */
   get inSession(): boolean {
     return this.sending !== null || this.receiving !== null || this.verifies;
   }
@@ -379,7 +396,9 @@ export class SessionDriver implements SessionContext {
   }
 }
 
-/** Most events of the data plane are answers by the same name. null: no core needs it. */
+/**
+ * Converts a data plane event into an answer for the cores, mostly of the same name. null: no core needs it.
+ */
 function answerOf(event: TransferPlaneEvent): Answer | null {
   switch (event.type) {
     case 'transfer-settled':

@@ -19,7 +19,7 @@ export class LastSyncSteps {
   private readonly ports: SessionPorts;
   private readonly disks: NonNullable<SessionPorts['disks']>;
   private readonly generations: DiskGenerations;
-  /** The session that this replica was last the target of, and whether what has arrived is applied atomically. */
+  /** The last session of which this replica was the target, and whether its data is applied atomically. */
   private received = { session: 0, atomic: false };
 
   constructor(
@@ -34,11 +34,11 @@ export class LastSyncSteps {
     this.generations = generations;
   }
 
-  /** As `TargetSetting.lastSyncBase`. */
+  /** Implements `TargetSetting.lastSyncBase`. */
   baseFor(source: NodeId, { sizes, lineage }: MessageOf<'last-sync'>): number | null {
     const { keeper, guest } = this.ports;
     const { phase } = keeper.state;
-    // The halt may have yet to come through the log here.
+    // The local log may not have delivered the halt entry yet, so let the source repeat its offer.
     if (source !== this.ports.primary() || (phase !== 'absent' && phase !== 'quarantined')) return null;
     const fits =
       phase === 'absent' && this.disks.content === 'whole' && sizes.join() === sizesOf(guest).join();
@@ -121,7 +121,7 @@ export class LastSyncSteps {
   }
 }
 
-/** In MiB. */
+/** Returns the sizes of the guest's disks, in MiB. */
 export function sizesOf(guest: GuestRunner | null): number[] {
   return guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [];
 }

@@ -1,9 +1,10 @@
 /**
- * The last sync of the disks. What a guest writes while it shuts down reaches no client, so no checkpoint has to carry it.
- * After a halt the primary therefore sends each backup what its disks lack, one after the other, and then names those
- * that have it in an in-sync entry: any of them can boot the VM (src/guest/bootable-set.ts).
+ * The last sync of the disks. A guest's writes during its shutdown reach no client, so no checkpoint has to
+ * carry them. After a halt, the primary therefore sends each backup in turn what its disks lack. It then
+ * lists the synced members in an in-sync entry, and any of them can boot the VM (src/guest/bootable-set.ts).
  *
- * Each backup gets one session (src/transfer/last-sync.ts). Together they have a time limit, since a reboot waits for it.
+ * Each backup gets one session (src/transfer/last-sync.ts). All sessions share one time limit, because a
+ * reboot waits for them.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { DiskGenerations } from '../../guest/generations.js';
@@ -27,10 +28,12 @@ interface Run {
   readonly view: View;
   readonly haltOp: Op;
   readonly since: Milliseconds;
-  /** Members that had their turn, and those of them that have the disks. */
+  /**
+   * The members for which a session was requested (`tried`), and those whose disks are up to date (`synced`).
+   */
   readonly tried: NodeId[];
   readonly synced: NodeId[];
-  /** When the entry was proposed; null: not yet. */
+  /** When the in-sync entry was proposed; null: not yet. */
   proposedAt: Milliseconds | null;
 }
 
@@ -56,12 +59,12 @@ export class LastSync {
     this.generations = generations;
   }
 
-  /** The VM must not boot yet, and its replicas should not stop. */
+  /** Whether a last sync is running. Meanwhile the VM must not boot, and its replicas should not stop. */
   get running(): boolean {
     return this.run !== null;
   }
 
-  /** The halt entry that this replica proposed has come through the log. */
+  /** Starts the last sync. Called when the log delivers a halt entry that this replica proposed. */
   halted(view: View, haltOp: Op): void {
     if (this.run !== null || !this.ports.disks.servesIn(view)) return;
     this.run = { view, haltOp, since: this.ports.now(), tried: [], synced: [], proposedAt: null };
@@ -87,7 +90,7 @@ export class LastSync {
     const session = transfer.find('last-sync', 'source');
     if (session !== null)
       return transfer.answer(session.id, { type: 'poll', viable: roster.isHeard(session.peer) });
-    // The guest's last writes are known when its hypervisor has ended.
+    // Wait for the guest's queue: its last writes are known only once QEMU has exited.
     if (transfer.active) return;
     const next = this.candidates(leading).find(({ node }) => !run.tried.includes(node));
     if (next === undefined || this.generations.lineage.length === 0) return this.propose(run, now);
@@ -100,7 +103,7 @@ export class LastSync {
     this.run?.synced.push(peer);
   }
 
-  /** A vm-boot has come through the log. */
+  /** Called when the log delivers a vm-boot entry. A last sync to this replica is no longer viable then. */
   booted(): void {
     this.pollTarget(() => false);
   }
@@ -111,7 +114,7 @@ export class LastSync {
     if (session !== null) transfer.answer(session.id, { type: 'poll', viable: isViable(session.peer) });
   }
 
-  /** The bootable members first: they lack the least. */
+  /** Returns the backups to sync. Bootable members come first, because they lack the least. */
   private candidates({ survey, progress }: LeadingFacts): RankedMember[] {
     const isBootable = ({ node }: RankedMember): number =>
       Number(this.ports.roster.bootable.current.members.includes(node));
@@ -129,10 +132,11 @@ export class LastSync {
   private propose(run: Run, now: Milliseconds): void {
     this.ports.transfer.abort('last-sync', 'source', 'it takes too long');
     const { members: earlier } = this.ports.roster.bootable.current;
-    // Even if nobody was synced, the entry tells the bootable members that the VM is off.
+    // Even if no backup was synced, the bootable members need the entry to learn that the VM is off.
     if (run.synced.length === 0 && earlier.length === 0) return this.finish();
     const { self, members: voters } = this.options.core;
-    // Bootable members that lack the last writes still have all that was acknowledged. They stay if there are too few without them.
+    // Bootable members that lack the last writes still have everything that clients saw acknowledged. They
+    // stay in the set if too few members were synced.
     const others = run.synced.length >= Math.max(1, backupsWanted(voters.length)) ? [] : earlier;
     const members = [self, ...run.synced, ...others];
     run.proposedAt = now;

@@ -1,6 +1,6 @@
 /**
- * Activates this replica's passive guest. That is always safe, and needs no other member: the guest continues from its
- * last checkpoint, which covers all that it was relied on for.
+ * Activates this replica's passive guest. Activation is always safe, and needs no other member: the guest
+ * resumes from its last checkpoint, which covers all output that relied on it.
  */
 import type { Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -13,7 +13,7 @@ type PassivePorts = Pick<SessionPorts, 'keeper' | 'queue' | 'now' | 'log'>;
 export class PassiveGuest {
   private readonly stateFile: string;
   private readonly ports: PassivePorts;
-  /** When the primary paused for the session that made the guest passive. */
+  /** When the primary paused its guest for the resync that made this guest passive. */
   private joinedAt: Milliseconds = 0;
   private queued = false;
 
@@ -22,7 +22,7 @@ export class PassiveGuest {
     this.ports = ports;
   }
 
-  /** No session may begin meanwhile. */
+  /** Whether an activation is queued or running. No session may begin meanwhile. */
   get activating(): boolean {
     return this.queued;
   }
@@ -31,14 +31,14 @@ export class PassiveGuest {
     this.joinedAt = at;
   }
 
-  /** While no session runs here. */
+  /** Must be called only while no resync is replacing the local guest. */
   activate(why: string): void {
     if (this.queued || !this.isPassive()) return;
     this.queued = true;
     this.ports.queue.enqueue((guest) => this.load(guest, why).finally(() => (this.queued = false)));
   }
 
-  /** The guest may be dropped at any step. */
+  /** The guest may be dropped during any `await`, so each step checks that it is still passive. */
   private async load(guest: GuestRunner, why: string): Promise<void> {
     const { keeper, queue } = this.ports;
     const began = this.ports.now();

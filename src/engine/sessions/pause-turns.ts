@@ -1,9 +1,12 @@
-/** Sessions run side by side, and take turns for the part from their vm-sync until the guest has resumed. */
+/**
+ * Serialises the pauses of concurrent sessions. Only one session at a time may be between proposing its
+ * vm-sync and resuming the guest.
+ */
 import type { SessionId } from '../../wire/transfer-messages.js';
 
 export class PauseTurns {
   private readonly begin: (session: SessionId) => void;
-  /** The first has its turn. */
+  /** The waiting sessions, in order. The first one has the turn. */
   private line: SessionId[] = [];
 
   constructor(begin: (session: SessionId) => void) {
@@ -18,7 +21,7 @@ export class PauseTurns {
     if (this.line.push(session) === 1) this.begin(session);
   }
 
-  /** Also for a session that still waits, or never asked. */
+  /** Removes the session from the queue. It may also be one that is still waiting, or that never queued. */
   end(session: SessionId): void {
     const hadTurn = this.has(session);
     this.line = this.line.filter((one) => one !== session);

@@ -10,7 +10,7 @@ import type { Freeze } from '../vm/guest-queue.js';
 import type { SessionContext, SessionPorts } from './session-context.js';
 import { logTransfer, TransferWaiters } from './transfer-waiters.js';
 
-/** Random bytes in the id of a branch of disk generations. */
+/** The number of random bytes in the id of a branch of disk generations. */
 const branchIdBytes = 6;
 
 export function branchIdOf(random: Uint8Array): number {
@@ -18,16 +18,16 @@ export function branchIdOf(random: Uint8Array): number {
 }
 
 export class ResyncSourceSteps {
-  /** Newest last. */
+  /** The records of finished resyncs, newest last. */
   readonly records: TransferRecord[] = [];
   readonly waiters: TransferWaiters;
   private readonly driver: SessionContext;
   private readonly ports: SessionPorts;
-  /** Of the session that paused the guest last. */
+  /** The pending results of the last pause that a session requested. */
   private freeze: Freeze | null = null;
-  /** When that pause was asked for. */
+  /** When that pause was requested. */
   private pausedAt: Milliseconds = 0;
-  /** Of the session whose state was sent last, until all of it has left. */
+  /** The session whose checkpoint is being sent; null once all of its pages have been sent. */
   private leaving: { readonly session: SessionId; readonly peer: NodeId } | null = null;
   private dropped: Promise<void> = Promise.resolve();
   private settling: { readonly session: SessionId; readonly resolve: () => void } | null = null;
@@ -38,7 +38,7 @@ export class ResyncSourceSteps {
     this.waiters = new TransferWaiters(driver.options.recordsMax);
   }
 
-  /** The data plane answers nothing any more. */
+  /** Releases all waiters, because the data plane will send no more answers. */
   stop(): void {
     this.settling?.resolve();
     this.waiters.dismiss();
@@ -122,7 +122,7 @@ export class ResyncSourceSteps {
     this.driver.withGuest(session, async (guest) => {
       await this.dropped;
       const resumed = keeper.runs ? queue.resume(guest) : null;
-      // Frames need not wait for the guest's answer: they are there when it goes on.
+      // Input need not wait for QEMU's reply: the frames are then ready when the guest resumes.
       plane.transferRelease(session);
       await resumed;
       this.driver.turns.end(session);
@@ -131,15 +131,16 @@ export class ResyncSourceSteps {
   }
 
   /**
-   * The guest goes on though its last pages and its state have not left: a fabric that reads a page later would make the
-   * target a copy of no moment, and the target takes over what has arrived whole without asking.
+   * Drops the connection if the guest is to resume before its last pages and its state have been sent. The
+   * fabric could otherwise read a page after the guest has changed it, which would make the checkpoint
+   * inconsistent. The target would not notice: it applies a complete checkpoint without asking the source.
    */
   private dropWhatIsLeaving(session: SessionId): void {
     const { leaving } = this;
     if (leaving?.session !== session) return;
     this.leaving = null;
     this.ports.cutOff(leaving.peer, 'the guest resumed before its pages were sent');
-    // The guest's monitor is quick; the data plane may have been kept from running.
+    // The resume must wait for the drop: QEMU reacts quickly, while the data plane may be waiting for a CPU.
     this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
     this.ports.plane.transferSettle(session);
   }
@@ -149,7 +150,7 @@ export class ResyncSourceSteps {
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     if (record.continues !== true) this.waiters.tell(record);
     if (record.ok) this.ports.resynced(record);
-    // Up to the vm-sync nothing was counted anew.
+    // A failure before the vm-sync leaves the common base valid, since dirty tracking restarts only there.
     else if (record.op !== 0) {
       this.ports.queue.bases.delete(record.peer);
       this.ports.plane.transferForget(record.peer);

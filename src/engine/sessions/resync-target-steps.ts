@@ -16,25 +16,30 @@ import type { SessionContext, SessionPorts } from './session-context.js';
 
 const unrecorded = 'DISK_FAILED the resync cannot be recorded';
 
-/** The only errors that are known not to come from an image's writeback. */
+/** Matches the only errors that are known not to come from the writeback of an image. */
 const refusedForRoom = /^DISK_FAILED (?!force ).*: (No space left on device|Disk quota exceeded)$/;
 
 export class ResyncTargetSteps {
   readonly passive: PassiveGuest;
   private readonly driver: SessionContext;
   private readonly ports: SessionPorts;
-  /** The guest had run before the session: its rings hold frames of another life. */
+  /** The guest was running before the session, so its rings hold frames from before the checkpoint. */
   private kept = false;
-  /** As `imagesHaveRoom`, before the session staged anything. */
+  /** The result of `imagesHaveRoom` before the session staged anything. */
   private hadRoom = false;
-  /** The memory of the guest under which an image's writeback may have failed. */
+  /**
+   * The `ramPath`, which identifies a QEMU process, of the guest whose image may have had a writeback error.
+   */
   private unflushable: string | null = null;
   private stalledUntil: Milliseconds = -Infinity;
   /** The checkpoint that arrived last. */
   private arrived = { op: 0, bootOp: 0, atomic: false };
-  /** The last round, of guests that both stand still, comes right behind its vm-sync. */
+  /**
+   * When the session last made progress. This approximates the source's pause, because the last round
+   * directly follows the vm-sync.
+   */
   private progressAt: Milliseconds = Infinity;
-  /** The newest vm-sync, and when it came: about then its source has paused. */
+  /** The newest vm-sync entry, and when the log delivered it. Its source paused at about that time. */
   private lastSync: { readonly op: Op; readonly at: Milliseconds } | null = null;
 
   constructor(driver: SessionContext, ports: SessionPorts) {
@@ -43,17 +48,23 @@ export class ResyncTargetSteps {
     this.passive = new PassiveGuest(driver.options.files.state, ports);
   }
 
-  /** A resync has just failed to write, or `cannotFlush`. The next offer waits meanwhile. */
+  /** Whether a resync has just failed to write, or `cannotFlush` holds. The next offer waits meanwhile. */
   get stalled(): boolean {
     return this.ports.now() < this.stalledUntil || this.cannotFlush;
   }
 
-  /** Linux reports a writeback error to every descriptor that was open, and QEMU then fails all later flushes. Only a new QEMU helps. */
+  /**
+   * Whether the current QEMU can no longer flush its disks. Linux reports a writeback error to every
+   * descriptor that was open, and QEMU then fails all later flushes. Only a new QEMU process recovers from
+   * that.
+   */
   get cannotFlush(): boolean {
     return this.unflushable !== null && this.unflushable === this.ports.guest?.ramPath;
   }
 
-  /** The data plane retries a write to the disks. The condition ends when the checkpoint is loaded. */
+  /**
+   * Called when the data plane retries a disk write. `disk-stalled` is cleared once the checkpoint is loaded.
+   */
   onWriteRetried(why: string): void {
     if (!refusedForRoom.test(why)) this.unflushable = this.ports.guest?.ramPath ?? null;
     if (this.driver.receiving?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
@@ -63,7 +74,10 @@ export class ResyncTargetSteps {
     this.lastSync = { op, at: this.ports.now() };
   }
 
-  /** A vm-boot has come through the log. Returns whether the session brings a newer state than that. */
+  /**
+   * Called when the log delivers a vm-boot entry. Returns whether the running resync brings a state that is
+   * newer than that boot.
+   */
   bootHeard(op: Op): boolean {
     const status = this.driver.receiving;
     if (status === null) return false;
@@ -95,8 +109,9 @@ export class ResyncTargetSteps {
   private onDiskFailure(now: Milliseconds): void {
     this.stalledUntil = now + bounds.diskRetryMs;
     this.ports.keeper.send({ type: 'condition', condition: 'disk-stalled', until: this.stalledUntil });
-    // There may be room for the disks, but not to stage them. Without a guest here, the next session writes them in place.
-    // On a full volume that would fail too, and only cost consistent disks.
+    // The volume may have room for the disks, but not for staging them. If no guest is kept here, invalidate
+    // the disks, so that the next session writes them in place. On a full volume that would fail too, and
+    // would only destroy consistent disks.
     if (!this.kept && this.hadRoom) this.ports.disks?.invalidate();
   }
 
@@ -107,7 +122,7 @@ export class ResyncTargetSteps {
       case 'quarantined':
         return 'frozen';
       case 'running':
-        // A newer primary knows of the reservation, and offers only what cannot wait.
+        // A primary with a newer release knows of the reservation, and offers only resyncs that cannot wait.
         return keeper.has('reserved') && this.ports.speaks(source) < verdictProtocol ? 'busy' : 'live';
       case 'absent':
       case 'adopted':
@@ -142,7 +157,7 @@ export class ResyncTargetSteps {
     }
   }
 
-  /** The guest that runs is paused, or an empty one is made. */
+  /** Pauses the running guest, or starts an empty one to receive the checkpoint. */
   private prepare(effect: EffectOf<Extract<ResyncTargetStep, { type: 'prepare' }>>): void {
     const { session, peer, keep, continues, baseOp } = effect;
     const { keeper, plane, queue, disks } = this.ports;
@@ -190,7 +205,7 @@ export class ResyncTargetSteps {
     const recorded = disks === null || (await disks.beginApply(this.arrived.atomic));
     if (!this.driver.isCurrent(session)) return;
     if (!recorded) return this.driver.answer(session, { type: 'failed', why: unrecorded });
-    // Until the checkpoint is loaded, the disks are of no generation that is known here.
+    // Until the checkpoint is loaded, the disks match no known generation.
     queue.generations?.forget();
     plane.transferApply(session);
   }
@@ -201,10 +216,11 @@ export class ResyncTargetSteps {
     const { state } = this.driver.options.files;
     const history = lineage === undefined ? undefined : disks?.files.detach(state);
     if (this.kept) plane.transferRings(session);
-    // All at once: a guest carries out what it is told in this order.
+    // The commands are issued together, since the guest executes them in order.
     await Promise.all([
       this.kept ? guest.restartRings() : null,
-      // From here on changes count against the common point. That includes the pages that KVM writes during the load.
+      // From here on, changes are tracked against the new common base. That includes the pages that KVM
+      // writes during the load.
       queue.collect(guest, 0),
       guest.loadState(state),
     ]);
@@ -212,19 +228,19 @@ export class ResyncTargetSteps {
     if (history === undefined) queue.generations?.forget();
     else queue.generations?.adopt(history);
     queue.durable?.reportedUntil(this.ports.now());
-    // A passive guest has loaded this one state too, so it is known to be able to.
+    // A passive guest has loaded this state too, which proves that it can load a checkpoint.
     const passive = stream?.passive ?? false;
     if (passive) queue.stream.begins();
     plane.transferInstall(session, passive);
     return null;
   }
 
-  /** Flows and rings are those of the source. */
+  /** Resumes the guest, or leaves it passive. Called once the source's flows and rings are installed. */
   private async resume(guest: GuestRunner, status: TargetStatus): Promise<Answer> {
     const { keeper, queue, disks } = this.ports;
     const { op, bootOp } = this.arrived;
     const heardAt = this.lastSync?.op === op ? this.lastSync.at : this.ports.now();
-    // A guest that was kept has come to the vm-sync only when all was there.
+    // A kept guest reaches the vm-sync only after the whole checkpoint has arrived, so use the earlier time.
     const since = Math.min(heardAt, this.progressAt);
     const passive = status.offer.stream?.passive ?? false;
     await disks?.level(status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0));
@@ -237,7 +253,7 @@ export class ResyncTargetSteps {
     return { type: 'loaded' };
   }
 
-  /** Work whose session has ended before its turn is left out. */
+  /** Queues `work` for the guest. It is skipped if the session has ended by the time it would run. */
   private guestDo(
     session: SessionId,
     work: (guest: GuestRunner, status: TargetStatus) => Promise<Answer | null>,

@@ -1,4 +1,4 @@
-/** What sessions use of the engine, and what the driver offers to the steps of each kind. */
+/** The engine's ports that sessions use, and the driver's interface for the steps of each kind of session. */
 import type { Capture, PeerFacts } from '../../backups/types.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { DataPlane, TransferOpen } from '../../ports/data-plane.js';
@@ -51,34 +51,34 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
     | 'endApply'
     | 'level'
   > | null;
-  /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
+  /** Drops the connection to the peer and requests a new one, so that pending writes to it are never sent. */
   cutOff(peer: NodeId, why: string): void;
-  /** What a session that begins now makes of the peer. */
+  /** Whether a resync that begins now should leave the peer passive. */
   wantsPassive(peer: PeerFacts): boolean;
   primary(): NodeId | null;
-  /** The image volumes of this member and of the peer take writes, and have room. */
+  /** Whether the image volumes of both this member and the peer are writable and have free space. */
   imagesHaveRoom(peer: NodeId): boolean;
   captures(capture: Capture): void;
-  /** The guest here is about to become a checkpoint of `source`, the primary of `view`. */
+  /** Called when the local guest is about to load a checkpoint from `source`, the primary of `view`. */
   loads(view: View, source: NodeId | null): void;
-  /** A member has become a copy of this replica's guest. */
+  /** Called when a resync from this replica has succeeded. */
   resynced(record: TransferRecord): void;
   now(): Milliseconds;
-  /** A last sync has brought the peer's disks up to date. */
+  /** Called when a last sync has brought the peer's disks up to date. */
   disksSynced(peer: NodeId): void;
 }
 
 export interface SessionContext {
   readonly options: StateTransferOptions;
   readonly turns: PauseTurns;
-  /** The resyncs of which this replica is the source, and the target. */
+  /** The resyncs of which this replica is the source (`sessions`), and the one it receives (`receiving`). */
   readonly sessions: readonly SourceStatus[];
   readonly receiving: TargetStatus | null;
-  /** This replica is still the target of the session, and is not stopping. */
+  /** Whether this replica is still the target of the session, and is not stopping. */
   isCurrent(session: SessionId): boolean;
   answer(session: SessionId, answer: Answer): void;
-  /** Queues `work` for the guest. Its result, unless null, or its error is the answer. */
+  /** Queues `work` for the guest. Its result, unless null, or its error becomes the session's answer. */
   withGuest(session: SessionId, work: (guest: GuestRunner) => Promise<Answer | null>): void;
-  /** Opens the session in the data plane, with the fields in which its kind differs. */
+  /** Opens the session in the data plane. `fields` overrides the defaults for this kind of session. */
   open(effect: EffectOf<OpenStep>, fields: Partial<TransferOpen>): void;
 }

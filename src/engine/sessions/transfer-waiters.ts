@@ -1,4 +1,4 @@
-/** Those who have asked for a member to be made a copy, and wait for what becomes of it. */
+/** Tracks the callers that have requested a resync and wait for its outcome, and logs finished resyncs. */
 import type { NodeId } from '../../consensus/types.js';
 import { tenths } from '../../lib/units.js';
 import type { TransferRecord } from '../../transfer/types.js';
@@ -17,7 +17,10 @@ export class TransferWaiters {
     this.max = max;
   }
 
-  /** The record of the session that made it one, or was given up; null: this replica is the source no more. */
+  /**
+   * Resolves to the record of the peer's next resync to succeed or be aborted. null: this replica is no
+   * longer the source, or too many callers are waiting.
+   */
   wait(peer: NodeId): Promise<TransferRecord | null> {
     return new Promise((resolve) => {
       this.waiting.push({ peer, resolve });
@@ -44,7 +47,7 @@ export function logTransfer(ports: Pick<EnginePorts, 'log'>, record: TransferRec
   const { peer, reason, rounds, pages, equal, sent, op, ok, why } = record;
   const times = { ms: tenths(record.durationMs), pause: tenths(record.pauseMs) };
   const fields = { peer, reason, rounds, pages, equal, sent, op, ...times };
-  // With output that waits for them there are many a second.
+  // Routine resyncs are logged at debug level: when output waits for them, there are many each second.
   if (ok)
     ports.log(
       reason === 'fill' || reason === 'diverged' ? 'info' : 'debug',

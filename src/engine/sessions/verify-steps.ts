@@ -5,7 +5,7 @@ import type { EffectOf, VerifyFindings, VerifyRecord, VerifyStep } from '../../t
 import type { VerifyReport } from '../../wire/verify-report.js';
 import type { SessionContext, SessionPorts } from './session-context.js';
 
-/** What became of a request: a record, a refusal, or null: this replica is the source no more. */
+/** The outcome of a verification: its record, a refusal, or null if this replica is no longer the source. */
 export type VerifyOutcome = VerifyRecord | { readonly refused: string } | null;
 
 const nsPerMs = 1e6;
@@ -13,9 +13,9 @@ const nsPerMs = 1e6;
 type VerifyPorts = Pick<SessionPorts, 'plane' | 'queue' | 'log'>;
 
 export class VerifySteps {
-  /** Sessions of which this replica was the source, newest last. */
+  /** The verifications of which this replica was the source, newest last. */
   readonly records: VerifyRecord[] = [];
-  /** The caller of the one verification that is queued or runs. */
+  /** Resolves the caller of the one verification that is queued or running. */
   waiting: ((outcome: VerifyOutcome) => void) | null = null;
   private readonly driver: SessionContext;
   private readonly ports: VerifyPorts;

@@ -1,4 +1,7 @@
-/** Marks the primary's guest, and lets one that has outlived its daemon continue. The rules are in src/guest/adoption.ts. */
+/**
+ * Marks the primary's guest as having the newest state, and lets a marked guest that has outlived its daemon
+ * continue. The rules are in src/guest/adoption.ts.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { whyStale } from '../../guest/adoption.js';
 import { countOnAdoption, countOnClaim, decodeInSync, encodeInSync } from '../../guest/in-sync.js';
@@ -27,9 +30,9 @@ export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'spea
 export class Adoption {
   private readonly options: EngineOptions;
   private readonly ports: AdoptionPorts;
-  /** The newest view of which an in-sync entry has come through the log. */
+  /** The newest view for which the log has delivered an in-sync entry. */
   private servedView: View = 0;
-  /** A proposal may be dropped, and is repeated then. */
+  /** The view of the last proposal, and when to repeat it. A proposal may be dropped. */
   private proposed = { view: 0, againAt: 0 };
 
   constructor(options: EngineOptions, ports: AdoptionPorts) {
@@ -37,7 +40,7 @@ export class Adoption {
     this.ports = ports;
   }
 
-  /** At the daemon's start. */
+  /** At the daemon's start, adopts or stops the guest that the previous daemon has left. */
   start(): void {
     const { guest, keeper, queue, log } = this.ports;
     const orphan = guest?.survival?.orphan ?? null;
@@ -49,7 +52,10 @@ export class Adoption {
     queue.enqueue((runner) => queue.stop(runner));
   }
 
-  /** An in-sync entry has come through the log. `leads`: this replica has proposed it. Returns whether it is a set. */
+  /**
+   * Handles a committed in-sync entry. `leads`: this replica proposed it. Returns whether the entry defines
+   * the in-sync set, and is not just a claim to serve.
+   */
   onEntry({ op, view, payload }: Extract<PlaneEvent, { type: 'control' }>, leads: boolean): boolean {
     const { keeper } = this.ports;
     const count = decodeInSync(payload)?.count;
@@ -59,7 +65,10 @@ export class Adoption {
     return count !== countOnClaim && (count !== countOnAdoption || this.options.release !== 'immediate');
   }
 
-  /** On a primary whose adopted guest is the best one. */
+  /**
+   * Proposes that the adopted guest resume, or drops it. Called on a primary whose adopted guest is the best
+   * one.
+   */
   resume(facts: LeadingFacts): void {
     const { keeper } = this.ports;
     if (!this.hasDisksWhole || (keeper.mark !== null && this.isOvertaken(keeper.mark)))
@@ -69,8 +78,10 @@ export class Adoption {
   }
 
   /**
-   * On a primary whose guest is the VM. An adopted guest skips the log, so it is marked only once it has `caughtUp` with the
-   * input of earlier views, which clients may have seen acknowledged. Returns whether it may serve.
+   * Returns whether the guest may serve. Called on a primary whose guest is the VM.
+   *
+   * An adopted guest skips the log. So a guest is marked only once it has `caughtUp` with the input of
+   * earlier views, which clients may have seen acknowledged.
    */
   serve(facts: LeadingFacts, caughtUp: boolean): boolean {
     const { keeper } = this.ports;
@@ -89,12 +100,15 @@ export class Adoption {
     return false;
   }
 
-  /** Output that does not wait leaves an older member without an entry, so no mark tells anything. */
+  /**
+   * Whether guests may serve without a claim in the log. If output is not held, a member with an older
+   * release serves without any entry, so a mark proves nothing.
+   */
   private get mayServeUnclaimed(): boolean {
     return !this.options.holdsAllOutput && !this.allKnowClaims([...this.ports.peers.connected]);
   }
 
-  /** An older member may have served without an entry while this one was away. */
+  /** Whether a member with an older release may have served, without an entry, while this member was down. */
   private isOvertaken({ view }: GuestMark): boolean {
     const { disks } = this.ports;
     return this.mayServeUnclaimed || (!this.options.holdsAllOutput && (disks?.note.servedView ?? 0) > view);

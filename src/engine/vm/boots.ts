@@ -1,4 +1,7 @@
-/** Carries out the succession (src/guest/succession.ts) on a primary: it proposes cold boots, admits input, and takes an operator's word. */
+/**
+ * Carries out the succession (src/guest/succession.ts) on a primary. Proposes cold boots, admits input, and
+ * applies an operator's decision to discard state.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bootModes, BootRests, decideBoot } from '../../guest/boot-policy.js';
 import { keepsBootableAt } from '../../guest/bootable-set.js';
@@ -13,9 +16,9 @@ import type { Roster, Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
 
-/** In the second byte of a vm-boot: an operator has given up the copies that may still have been there. */
+/** In the second byte of a vm-boot entry: an operator has discarded guests that may still have existed. */
 const onWord = 1;
-/** A wait that is over sooner is none to be told of. */
+/** A wait that is shorter than this is not logged. */
 const briefMs = 1000;
 
 export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
@@ -27,12 +30,14 @@ export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
   readonly shape: Pick<ShapeChange, 'precedesBoot'>;
 }
 
-/** Of the view that this replica leads. */
+/** Facts about the view that this replica leads. */
 export interface LeadingFacts {
   readonly now: Milliseconds;
   readonly view: View;
   readonly since: Milliseconds;
-  /** Its first entry has come through the log, and so has all that was committed before. */
+  /**
+   * The log has delivered the view's first entry, and therefore all entries that were committed before it.
+   */
   readonly committed: boolean;
   readonly progress: PlaneProgress;
   readonly survey: Survey;
@@ -42,15 +47,15 @@ const operatorsWord = 'an operator has discarded the newest state';
 
 export class Boots {
   readonly rests: BootRests;
-  /** This primary has booted the VM, and other members are still getting their first guest. */
+  /** This primary has booted the VM, and other members are still in their boot or initial sync. */
   starting = false;
   private readonly options: EngineOptions;
   private readonly ports: BootsPorts;
   private waiting: (BootWait & { readonly logged: boolean }) | null = null;
-  /** When a vm-boot was proposed that has not come through the log yet; null: none was. */
+  /** When a vm-boot entry was proposed that the log has not delivered yet; null: none is pending. */
   private proposedAt: Milliseconds | null = null;
   private quorumReadyAt: Milliseconds | null = null;
-  /** Of the next boot; null: nothing more is known than that no guest is left. */
+  /** The reason for the next boot; null: it is only known that no guest is left. */
   private reason: string | null = null;
 
   constructor(options: EngineOptions, ports: BootsPorts) {
@@ -59,18 +64,18 @@ export class Boots {
     this.rests = new BootRests(options.boot);
   }
 
-  /** This replica leads, and no guest may serve; null: else. */
+  /** What the VM is waiting for, while this replica leads and no guest may serve; otherwise null. */
   get wait(): BootWait | null {
     return this.waiting;
   }
 
-  /** A view of this replica begins or ends, or a boot is done. */
+  /** Called when this replica gains or loses leadership, and after a boot. */
   reset(): void {
     this.waiting = this.proposedAt = this.quorumReadyAt = this.reason = null;
     this.starting = false;
   }
 
-  /** A vm-boot has come through the log. `leads`: this replica has proposed it. */
+  /** Handles a committed vm-boot entry. `leads`: this replica proposed it. */
   booted(payload: Uint8Array, leads: boolean, now: Milliseconds): void {
     if (leads) this.ports.announce({ type: 'boot', reason: this.reason ?? 'no guest is left' });
     if (this.ports.keeper.runs && payload[1] === onWord)
@@ -80,13 +85,13 @@ export class Boots {
     this.starting = leads;
   }
 
-  /** The next boot is wanted, and no part of a crash loop. */
+  /** Marks the next boot as intended, so that it does not count towards a crash loop. */
   expect(reason: string): void {
     this.reason = reason;
     this.rests.forgive();
   }
 
-  /** `wanted`: the VM is to run. */
+  /** Decides whether to boot the VM and to admit input. `wanted`: the VM should be running. */
   decide(facts: LeadingFacts, wanted: boolean): void {
     const { now, survey } = facts;
     const { keeper } = this.ports;
@@ -123,7 +128,7 @@ export class Boots {
     this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);
   }
 
-  /** Every guest ends, and the VM boots here. */
+  /** Proposes a cold boot, which stops every guest and boots the VM on this member. */
   anew(reason: string, now: Milliseconds): void {
     if (this.proposedAt !== null) return;
     this.proposedAt = now;
@@ -136,8 +141,9 @@ export class Boots {
   }
 
   /**
-   * An operator's word: what these members have, or had, is given up. When the VM waits for nobody else it continues with
-   * the guest or the disks of `from`, whatever they lack. Returns why not; null: it is as was said.
+   * Discards, on an operator's order, whatever state the members in `given` have or had. Once the VM waits
+   * for no other member, it continues from the guest or the disks of `from`, even if they are out of date.
+   * Returns the reason for a refusal; null: done.
    */
   giveUp(given: readonly NodeId[], from: NodeId | null, view: View): string | null {
     const { roster, plane } = this.ports;
@@ -158,13 +164,16 @@ export class Boots {
       ({ node }) => succession.members.includes(node) && !given.includes(node),
     );
     if (guest === undefined) this.reason = operatorsWord;
-    // Through the log, so that whoever has the guest, and leads next, knows of the word.
+    // The choice goes through the log, so that the chosen member knows of it when it leads next.
     else if (left.every(({ rank }) => rank !== 'unknown'))
       plane.propose(entryKinds.inSync, encodeInSync({ members: [guest], count: countOnWord }));
     return null;
   }
 
-  /** After `falcon recover`: the VM continues with the guest or the disks here, whatever they lack. Returns why not. */
+  /**
+   * After `falcon recover`: continues the VM from the local guest or disks, even if they are out of date.
+   * Returns the reason for a refusal; null: done.
+   */
   continueHere(view: View): string | null {
     const { roster, plane, disks } = this.ports;
     const { succession, own } = roster.survey();
@@ -176,7 +185,10 @@ export class Boots {
     return disks === null ? null : disks.choose(own.node, view);
   }
 
-  /** Whose disks are booted has to be said if those that were written last are given up. */
+  /**
+   * Selects the disks to boot from. The operator must name a member if the newest disks are being discarded.
+   * Returns the reason for a refusal; null: done.
+   */
   private chooseDisks(
     given: readonly NodeId[],
     from: NodeId | null,
@@ -190,7 +202,10 @@ export class Boots {
     return needed ? 'choose the disks that the VM boots from with --from' : null;
   }
 
-  /** A log without room takes no entry, and does not say so: all that it holds has come through, and the vm-boot has not. */
+  /**
+   * Detects a dropped vm-boot proposal, so that it is repeated. A full log drops proposals silently. The sign
+   * is that the log has delivered all its entries, and the vm-boot was not among them.
+   */
   private noticeLostBoot({ deliveredOp, lastOp }: PlaneProgress, now: Milliseconds): void {
     if (this.proposedAt === null || deliveredOp < lastOp) return;
     if (now - this.proposedAt >= this.options.boot.rebootWaitMs) this.proposedAt = null;

@@ -1,6 +1,7 @@
 /**
- * Shows that the passive guest here could be activated, by loading the device state of its newest checkpoint into QEMU.
- * The data plane holds the guest's memory at that checkpoint meanwhile, and goes on acknowledging later ones.
+ * Tests that the local passive guest could be activated, by loading the device state of its newest checkpoint
+ * into QEMU. Meanwhile the data plane holds the guest's memory at that checkpoint, and continues to
+ * acknowledge later ones.
  */
 import { messageOf } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
@@ -11,17 +12,19 @@ import type { GuestQueue } from './guest-queue.js';
 export interface CheckpointTestPorts extends Pick<EnginePorts, 'log'> {
   readonly keeper: Pick<GuestKeeper, 'has' | 'summary'>;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'stream'>;
-  /** A session is replacing the guest. It uses the same file, and ends with a load of its own. */
+  /**
+   * Whether a resync is replacing the guest. It uses the same state file, and ends with a load of its own.
+   */
   isResyncing(): boolean;
 }
 
-/** `inconclusive`: the load has failed, but the memory had moved on. */
+/** `inconclusive`: the load failed, but the memory had changed since the checkpoint. */
 type Outcome = 'loaded' | 'failed' | 'inconclusive';
 
 export class CheckpointTest {
   private readonly stateFile: string;
   private readonly ports: CheckpointTestPorts;
-  /** The guest whose last test has failed, by its `syncOp`. */
+  /** The `syncOp` of the guest whose last test failed; null: the last test passed. */
   private failedFor: number | null = null;
 
   constructor(stateFile: string, ports: CheckpointTestPorts) {
@@ -34,12 +37,12 @@ export class CheckpointTest {
     return keeper.has('passive') && keeper.summary.syncOp === this.failedFor;
   }
 
-  /** Before the guest's `syncOp` becomes `op`, without a load. */
+  /** Carries a failed test over to `op`. Called before the guest's `syncOp` becomes `op` without a load. */
   onContinued(op: number): void {
     if (this.hasFailed) this.failedFor = op;
   }
 
-  /** It never rejects. undefined: there is nothing to test. */
+  /** Runs the test. The promise never rejects. undefined: there is nothing to test. */
   run(): Promise<void> | undefined {
     if (!this.isPossible()) return undefined;
     return new Promise((resolve) => this.ports.queue.enqueue((guest) => this.test(guest).finally(resolve)));
@@ -49,7 +52,10 @@ export class CheckpointTest {
     return this.ports.keeper.has('passive') && !this.ports.isResyncing();
   }
 
-  /** Only the second attempt may make output wait, and only beside a guest that writes very much memory. */
+  /**
+   * Makes up to two attempts. Only the second may delay output, and only if the guest dirties memory very
+   * fast.
+   */
   private async test(guest: GuestRunner): Promise<void> {
     for (const patient of [false, true]) {
       if (!this.isPossible()) return;
@@ -65,7 +71,7 @@ export class CheckpointTest {
     const { stream } = this.ports.queue;
     let isConclusive = true;
     try {
-      // Without an epoch, the checkpoint is the one that the resync has loaded.
+      // If no epoch has arrived yet, the checkpoint is the one that the resync has already loaded.
       if (!(await stream.hold(patient))) return 'loaded';
       await guest.testState(this.stateFile).finally(async () => {
         isConclusive = await stream.release();

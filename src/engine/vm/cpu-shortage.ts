@@ -1,12 +1,18 @@
-/** Whether this replica's threads wait for a CPU. Such a host is slow and has not failed, so that time counts towards no fault. */
+/**
+ * Detects that this replica's threads wait for a CPU. Such a host is slow but has not failed, so the waiting
+ * time does not count towards any fault.
+ */
 import type { Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import type { Scheduler, Starvation } from '../../ports/scheduler.js';
 
 export class CpuShortage {
-  /** From the first high sample until `cpuCalmMs` after the last. */
+  /** True from the first high sample until `bounds.cpuCalmMs` after the last. */
   isShort = false;
-  /** The last high sample, once they add up to `cpuShortageMs`; null: there is nothing to tell an operator. */
+  /**
+   * The last high sample, once high samples have added up to `bounds.cpuShortageMs`. null: there is no
+   * shortage to report to an operator.
+   */
   lastingPercent: number | null = null;
   private readonly scheduler: Scheduler | undefined;
   private sample: Starvation = { daemon: 0, qemu: 0 };
@@ -18,12 +24,12 @@ export class CpuShortage {
     this.scheduler = scheduler;
   }
 
-  /** The part of `elapsedMs` in which the process was not kept from running. */
+  /** Returns the part of `elapsedMs` in which the process was not waiting for a CPU. */
   unstarvedMs(who: keyof Starvation, elapsedMs: Milliseconds): Milliseconds {
     return elapsedMs * (1 - this.sample[who]);
   }
 
-  /** `late`: something is overdue. Otherwise samples are rare, to keep an idle VM cheap. */
+  /** `late`: a probe or held output is overdue. Otherwise samples are rare, to keep an idle VM cheap. */
   tick(now: Milliseconds, late: boolean): void {
     const sinceMs = now - this.sampledAt;
     const everyMs = late || this.isShort ? bounds.cpuSampleMs : bounds.cpuIdleSampleMs;

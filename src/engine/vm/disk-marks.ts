@@ -1,4 +1,7 @@
-/** Brings the disk generations up to date for a backup (src/guest/disk-changes.ts), while the guest runs or the VM is off. */
+/**
+ * Updates the disk generations for `falcon backup` (src/guest/disk-changes.ts), while the guest runs or the
+ * VM is off.
+ */
 import type { DiskGenerations } from '../../guest/generations.js';
 import { FalconError } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
@@ -9,7 +12,7 @@ import type { GuestQueue } from './guest-queue.js';
 export interface DiskMarksPorts {
   readonly keeper: Pick<GuestKeeper, 'state' | 'has'>;
   readonly queue: Pick<GuestQueue, 'generations' | 'stream' | 'enqueue' | 'collect'>;
-  /** Random, for a branch of generations. */
+  /** Returns a random id for a new branch of generations. */
   branchId(): number;
 }
 
@@ -20,19 +23,26 @@ export class DiskMarks {
     this.ports = ports;
   }
 
-  /** Returns the lineage. On a primary (`leads`) its last generation is the disks as they are now. Errors: as `inQueue`. */
+  /**
+   * Returns the lineage of the disks. A primary (`leads`) first adds a generation for their current contents.
+   * Errors: those of `inQueue`.
+   */
   mark(leads: boolean): Promise<readonly Branch[]> {
     return this.inQueue(async (guest, generations) => {
       if (!leads) return generations.lineage;
       await this.collect(guest);
       generations.advance(this.ports.branchId());
-      // The stream reports an extent only once between two collections, also if a generation has begun since.
+      // Collect again: the stream reports an extent only once between two collections, even if a new
+      // generation has begun.
       await this.collect(guest);
       return generations.lineage;
     });
   }
 
-  /** With every write that the guest has completed. Errors: as `inQueue`. */
+  /**
+   * Returns the disks' history, including every write that the guest has completed. Errors: those of
+   * `inQueue`.
+   */
   history(since: number): Promise<DiskHistory> {
     return this.inQueue(async (guest, generations) => {
       await this.collect(guest);

@@ -1,6 +1,7 @@
 /**
- * Keeps this member's note on the VM's disks: who served last, and what the disks here hold. The rules are in src/guest/disk-origin.ts.
- * Changes are stored in the background. What others rely on is reported only once it is on disk.
+ * Keeps this member's disk note: which member served last, and what the local disks hold. The rules are in
+ * src/guest/disk-origin.ts. Changes are stored in the background. A change that other members rely on is
+ * reported only once it is on disk.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { compareTerms, learnNote } from '../../guest/disk-origin.js';
@@ -25,13 +26,13 @@ import type { StoreJobPorts } from '../store-job.js';
 export interface DiskRecordOptions {
   readonly self: NodeId;
   readonly members: readonly NodeId[];
-  /** Where this replica's log ended when it started. */
+  /** The last op of this replica's log at startup. */
   readonly recoveredOp: Op;
 }
 
 export interface DiskRecordPorts extends StoreJobPorts {
   readonly peers: Pick<Peers, 'reports' | 'report'>;
-  /** Something that others have to hear of has been noted. */
+  /** Called when the note has changed in a way that the other members must learn of. */
   sendReport(): void;
 }
 
@@ -40,14 +41,14 @@ export class DiskRecord {
   private readonly notes: DiskNotes;
   private readonly ports: DiskRecordPorts;
   private readonly job: StoreJob;
-  /** With all changes. `servedOp` moves too fast to be written each time. */
+  /** The note with all changes, stored or not. `servedOp` changes too often to be written each time. */
   private latest: DiskNote;
-  /** As it is reported. */
+  /** The note that is reported to the other members. */
   private current: DiskNote;
-  /** Changes that have to be stored, and how many of them are. */
+  /** Counts the changes that need storing (`made`), and those that are on disk (`stored`). */
   private readonly changes = { made: 0, stored: 0 };
   private refreshAt: Milliseconds = 0;
-  /** The disks have been in sync since this process started. */
+  /** The disks have been in sync at some time since this process started. */
   private synced = false;
   private applying = false;
   private lastPulse = { at: -Infinity, op: 0, progressAt: -Infinity };
@@ -65,7 +66,10 @@ export class DiskRecord {
     return this.current;
   }
 
-  /** As other members are to take it: nobody boots from disks that are being written. */
+  /**
+   * The content that is reported to other members. It is `partial` during an apply, so that the VM never
+   * boots from disks that are being written.
+   */
   get content(): DiskContent {
     return this.applying ? 'partial' : this.note.content;
   }
@@ -78,7 +82,7 @@ export class DiskRecord {
     return this.notes.crashRecord.intents;
   }
 
-  /** A member has said what it has noted. */
+  /** Merges the disk note in a peer's report into the local note. */
   onReport(report: GuestReport): void {
     const { self, recoveredOp } = this.options;
     const before = this.latest;
@@ -90,7 +94,7 @@ export class DiskRecord {
     else this.write(note);
   }
 
-  /** This replica leads `view`, and its guest is about to serve. */
+  /** Records this member as the server of `view`. Called on its primary, before the guest serves. */
   claim(view: View): void {
     if (this.servesIn(view, this.latest) || this.latest.servedView > view) return;
     const served = { ...this.nextOf(view), server: this.options.self, chosen: false };
@@ -98,22 +102,27 @@ export class DiskRecord {
     this.write({ ...served, content: 'whole', levelAt: this.notes.now(), behind: false });
   }
 
-  /** This member's storage would prove after a crash that it has served up to `op`: its log is on disk so far. */
+  /**
+   * Records that this member has served up to `op`, without writing the note. Its log is on disk up to `op`,
+   * and would prove that after a crash.
+   */
   served(view: View, op: Op): void {
     if (this.isProgress(view, op)) this.advance(op);
   }
 
-  /** The same with `durability: memory`, where only the note can prove it. */
+  /**
+   * Like `served`, but writes the note. With `durability: memory`, only the note can prove it after a crash.
+   */
   noteServed(view: View, op: Op): void {
     if (this.isProgress(view, op)) this.write({ servedOp: op });
   }
 
-  /** A majority has noted that this replica serves in `view`. */
+  /** Whether a majority has stored that this replica serves in `view`. */
   isKnown(view: View): boolean {
     return this.servesIn(view) && this.isOnMajority();
   }
 
-  /** A majority has stored this replica's note, not counting `without`. */
+  /** Whether a majority has stored this replica's note, not counting the member `without`. */
   isOnMajority(without?: NodeId): boolean {
     const { members } = this.options;
     const same = [...this.ports.peers.reports].filter(
@@ -122,7 +131,10 @@ export class DiskRecord {
     return same.length + 1 >= majorityOf(members.length);
   }
 
-  /** An operator says that the VM goes on with the disks of this member. Returns why not; null: it does. */
+  /**
+   * Records an operator's choice to continue the VM from the disks of `server`. Returns the reason for a
+   * refusal; null: done.
+   */
   choose(server: NodeId, view: View): string | null {
     const { note } = this;
     const content = server === this.options.self ? note.content : this.ports.peers.report(server).disks;
@@ -130,44 +142,57 @@ export class DiskRecord {
       return 'its disks are not consistent';
     if (this.job.failing) return 'the choice cannot be stored';
     const choice = { ...this.nextOf(view), server, chosen: true };
-    // At once, or other disks could boot meanwhile. No guest serves before a later note is stored.
+    // Report the choice before it is stored, or the VM could boot from other disks meanwhile. That is safe,
+    // because no guest serves before a later note is stored.
     this.current = { ...note, ...choice };
     this.write(choice);
     this.ports.sendReport();
     return null;
   }
 
-  /** Before a resync without a guest here. False: the disks cannot be marked, so they must not be written. */
+  /**
+   * Called before a resync to a member without a guest. Marks the disks as partial unless they are
+   * consistent. Resolves to false if that mark cannot be stored, and the disks must then not be written.
+   */
   async beginFill(): Promise<boolean> {
     return this.latest.content === 'whole' || this.markPartial();
   }
 
-  /** After `beginFill`: consistent disks stay so until all has arrived. Others are written in place. */
+  /**
+   * Returns where a resync writes, after `beginFill`. Data for consistent disks is staged, so that they stay
+   * consistent until all of it has arrived. Partial disks are written in place.
+   */
   toFill(places: readonly DiskPlace[]): readonly DiskPlace[] {
     return this.isStoredAs('partial') ? places.map((place) => ({ ...place, beside: '' })) : places;
   }
 
-  /** The disks may hold anything. */
+  /** Marks the disks as inconsistent. */
   invalidate(): void {
     this.applying = false;
     if (this.latest.content !== 'partial') this.write({ content: 'partial' });
   }
 
-  /** Staged pages are about to be put in place. `atomic`: a power cut cannot tear the disks. False: as `beginFill`. */
+  /**
+   * Called before staged pages are applied to the disks. `atomic`: a power failure cannot leave them torn.
+   * Resolves to false as `beginFill` does.
+   */
   async beginApply(atomic: boolean): Promise<boolean> {
     this.applying = atomic;
     return (atomic && this.latest.content !== 'partial') || this.markPartial();
   }
 
-  /** Without effect unless an atomic apply is under way. One that was aborted may have left anything. */
+  /** Ends an atomic apply, and has no effect otherwise. An aborted apply leaves the disks inconsistent. */
   endApply(complete: boolean): void {
     if (complete) this.applying = false;
     else if (this.applying) this.invalidate();
   }
 
   /**
-   * They are a copy of the primary's, and on disk. `anew`: not only what was known to have changed was looked at.
-   * Resolves to whether the stored note allows a boot from them, which it mostly did before.
+   * Records that the disks are in sync with the primary's, and fsynced. `comparedAll`: the resync compared
+   * the entire disks, not only the extents that were known to have changed.
+   *
+   * Resolves to whether the stored note allows a boot from these disks. Usually it did before, and then this
+   * does not wait for the write.
    */
   async level(anew = false): Promise<boolean> {
     const now = this.notes.now();
@@ -179,14 +204,16 @@ export class DiskRecord {
     return wasBootable || this.flush();
   }
 
-  /** All of them were compared with another member's, and are equal. */
+  /** Records that the entire disks were compared with another member's, and are equal. */
   foundEqual(): void {
     this.write({ equalAt: this.notes.now() });
   }
 
   /**
-   * Rewrites the note now and then: an image that has changed much later than its note was replaced from outside.
-   * `inSync`: the guest here knows what clients know. `commitOp`: as far as the in-sync set of `view` has the log.
+   * Rewrites the note periodically, so that an image modified much later than its note can be recognised as
+   * replaced from outside.
+   * `inSync`: the local guest has all state that clients have seen.
+   * `commitOp`: the op up to which the in-sync set of `view` has the log.
    */
   refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
     this.store();
@@ -196,7 +223,10 @@ export class DiskRecord {
     this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });
   }
 
-  /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
+  /**
+   * Records that this replica is running. That happens once per report interval while `servedOp` advances,
+   * and less often otherwise.
+   */
   beat(now: Milliseconds, reportIntervalMs: Milliseconds, writes: GuestWrites): void {
     const { servedOp } = this.note;
     const { at, op, progressAt } = this.lastPulse;
@@ -206,7 +236,7 @@ export class DiskRecord {
     this.notes.beat(this.note, writes);
   }
 
-  /** At a clean stop. `history`: null on a witness. */
+  /** Stores the note and the disks' history, at a clean stop. `history` is null on a witness. */
   async seal(history: DiskHistory | null): Promise<void> {
     await this.job.idle();
     try {
@@ -241,7 +271,10 @@ export class DiskRecord {
     return this.latest.content === content && this.notes.note.content === content;
   }
 
-  /** After a failure nothing is written to the disks, so they remain what they were. */
+  /**
+   * Stores that the disks are partial. If that fails, the caller writes nothing to them, so the note's
+   * previous content is restored.
+   */
   private async markPartial(): Promise<boolean> {
     const { content } = this.latest;
     this.invalidate();
@@ -259,7 +292,10 @@ export class DiskRecord {
     return this.changes.stored >= made;
   }
 
-  /** Progress within a term that is stored needs no write. */
+  /**
+   * Updates `servedOp` in memory only. Progress within a term of service that is already stored needs no
+   * write.
+   */
   private advance(servedOp: Op): void {
     this.latest = { ...this.latest, servedOp };
     if (compareTerms(this.latest, this.current) === 0) this.current = { ...this.current, servedOp };
@@ -288,7 +324,7 @@ export class DiskRecord {
   }
 }
 
-/** What speaks against the disks counts before it is stored. */
+/** Adds the defects of the second note to `note`. A defect of the disks takes effect before it is stored. */
 function withDefectsOf(note: DiskNote, { content, behind }: DiskNote): DiskNote {
   return { ...note, ...(content !== 'whole' && { content }), ...(behind === true && { behind }) };
 }

@@ -1,8 +1,9 @@
 /**
  * Lets the disk generations (src/guest/generations.ts) survive a crash of QEMU, the daemon or the host.
  *
- * Whoever writes to a disk first records where (native/vm/rings/intent_layout.h). From time to time the generations are stored,
- * with the time before which they know of every write. What a crash has kept from them is then within the intents since that time.
+ * Every writer records a write intent before it writes to a disk (native/vm/rings/intent_layout.h). The
+ * generations are stored periodically, with the time up to which they include every write. After a crash, the
+ * intents since that time cover all writes that the stored generations lack.
  */
 import type { Milliseconds } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
@@ -22,13 +23,13 @@ export class DurableGenerations {
   private readonly generations: DiskGenerations;
   private readonly record: CrashRecord;
   private readonly log: EnginePorts['log'];
-  /** Every write that began before has ended, and the generations know of it. */
+  /** Every write that began before this time has completed, and is included in the generations. */
   private knownUntil: Milliseconds;
-  /** A QEMU has written what it has not reported. */
+  /** A QEMU process has made writes that it has not reported. */
   private hasGap: boolean;
-  /** It waits until the images have all that it names. */
+  /** A snapshot that is stored once the images contain all writes that it lists. */
   private waiting: Snapshot | null = null;
-  /** What the record holds, or may hold after a failure. */
+  /** The snapshot that the crash record holds, or may hold if its write failed. */
   private stored: Snapshot | null = null;
   private isStoring = false;
   private isDropping = false;
@@ -43,17 +44,20 @@ export class DurableGenerations {
     this.hasGap = record.incompleteSince !== null;
   }
 
-  /** Every write that began before `at` has ended, and has been reported to the generations. */
+  /** Records that every write that began before `at` has completed, and is included in the generations. */
   reportedUntil(at: Milliseconds): void {
     if (!this.hasGap) this.knownUntil = Math.max(this.knownUntil, at);
   }
 
-  /** QEMU's dirty log is lost. `closeGap` follows before the generations are used. */
+  /** Called when QEMU's dirty log is lost. `closeGap` must follow before the generations are used. */
   lostWrites(): void {
     this.hasGap = true;
   }
 
-  /** The QEMU whose writes are unknown has ended, or is paused. */
+  /**
+   * Adds the unreported writes from the write intents. The QEMU that made them must have exited, or be
+   * paused.
+   */
   closeGap(): void {
     const { generations } = this;
     if (!this.hasGap) return;
@@ -64,18 +68,22 @@ export class DurableGenerations {
     this.log('info', 'the next resync compares the whole disks: their write intents are void');
   }
 
-  /** In place of `tick` while a checkpoint is applied. The generations are unknown then, and a snapshot from before lacks it. */
+  /**
+   * Called instead of `tick` while a checkpoint is applied. The generations are unknown then, and an earlier
+   * snapshot would lack the checkpoint's writes.
+   */
   applying(): void {
     this.waiting = null;
   }
 
-  /** `isWhole`: the disks are consistent. `writtenUntil`: as in `StreamProgress`. */
+  /** `isConsistent`: the disks are consistent. `writtenUntil`: see `StreamProgress.writtenUntil`. */
   tick(now: Milliseconds, isWhole: boolean, writtenUntil: Milliseconds): void {
     const { stored, waiting } = this;
     const isCurrent = ({ history }: Snapshot): boolean =>
       isWhole && commonGeneration(history.lineage, this.generations.lineage) > 0;
     if (this.isDropping || now < this.retryAt) return;
-    // Generations are forgotten when the disks are in doubt, and then the record is too.
+    // The generations are forgotten when the disks' contents are uncertain. The stored record must then go
+    // too.
     if (stored !== null && !isCurrent(stored)) return void this.drop(now);
     if (waiting !== null && !isCurrent(waiting)) this.waiting = null;
     else if (waiting !== null && writtenUntil > waiting.takenAt) void this.store(waiting);
@@ -99,7 +107,7 @@ export class DurableGenerations {
       await this.record.store(snapshot.history, snapshot.knownUntil);
       this.hasFailed = false;
     } catch (error) {
-      // An older record stays true: a crash only costs a longer comparison.
+      // An older record remains valid, so a crash only costs a longer comparison.
       if (!this.hasFailed) this.log('info', `the disks' history cannot be stored: ${messageOf(error)}`);
       this.hasFailed = true;
     }

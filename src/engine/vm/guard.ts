@@ -1,4 +1,4 @@
-/** Joins the health core (src/health/core.ts) to the detectors, the guest and consensus. */
+/** Connects the health core (src/health/core.ts) to the detectors, the guest and consensus. */
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import type { Observation } from '../../guard/types.js';
 import { HealthCore } from '../../health/core.js';
@@ -20,7 +20,7 @@ import { successors } from './roster.js';
 import type { Survey } from './roster.js';
 import type { EngineGuardOptions, EngineOptions, EnginePorts } from '../types.js';
 
-/** For replicas that nobody watches. */
+/** Options that disable the guard's detectors. */
 export const unguarded: EngineGuardOptions = {
   correctedMax: Infinity,
   correctedWindowMs: 1,
@@ -34,7 +34,7 @@ export const unguarded: EngineGuardOptions = {
   logSlowMs: Infinity,
 };
 
-/** With one of these a member lets the others stand for election first. */
+/** A member with one of these conditions delays its candidacy, so that other members are elected first. */
 const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
 export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
@@ -47,12 +47,12 @@ export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided
   >;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
-  /** Has `surveyed` called. */
+  /** Surveys the cluster, which calls `Guard.surveyed`. */
   survey(): void;
   step(event: Event): void;
-  /** Returns whether the member leads now. */
+  /** Transfers leadership to the member. Resolves to whether that member now leads. */
   transferTo(member: NodeId): Promise<boolean>;
-  /** The next tick is wanted soon. */
+  /** Requests a prompt tick. */
   stir(): void;
 }
 
@@ -61,20 +61,22 @@ export class Guard {
   private readonly ports: GuardPorts;
   private readonly self: NodeId;
   private readonly core: HealthCore;
-  /** The outcome of the last one. */
+  /** The outcome of the last leadership transfer that the health core requested. */
   private handover = Promise.resolve(false);
   private defersElection = false;
-  /** The guest knows whether it may give up for a memory error. */
+  /**
+   * The last setting sent to QEMU, and for which guest: whether to freeze the guest on a host memory error.
+   */
   private expendable: { readonly guest: string; readonly is: boolean } | null = null;
   private announced: Fault | null = null;
   private nextAt: Milliseconds = 0;
-  /** Entries up to here were in the log, and not on disk, at that time. */
+  /** The entries up to `op` have been waiting for their fsync since the time `since`. */
   private forcing: { readonly op: number; readonly since: Milliseconds } | null = null;
   private watchedAt: Milliseconds = 0;
   private readonly pauseMs: Milliseconds;
   private readonly bypassesLog: boolean;
   private silent = false;
-  /** Somebody has asked the service, and has no answer. */
+  /** The service has a request or a connection attempt that it has not answered. */
   private responsePending = false;
 
   constructor(
@@ -117,43 +119,50 @@ export class Guard {
     this.ports.stir();
   }
 
-  /** The output of these members is right, and this primary's is not. Returns whether one of them leads now. */
+  /**
+   * Reports that the members in `by` have the correct output, and this primary does not. Resolves to whether
+   * one of them now leads.
+   */
   contradicted(now: Milliseconds, by: readonly NodeId[]): Promise<boolean> {
     this.handover = Promise.resolve(false);
     this.step(now, { type: 'contradicted', by });
     return this.handover;
   }
 
-  /** A probe of the service has failed. `answered`: it was told something wrong. Else what it asks may not come to the guest at all. */
+  /**
+   * Reports a failed service probe. `answered`: the probe got a wrong response. Otherwise it got none, and
+   * its request may never have reached the guest.
+   */
   probeFailed(now: Milliseconds, detail: string, answered: boolean): void {
     const severity = answered ? 'fatal' : 'recoverable';
     const because = { source: 'probe', scope: 'service', severity, detail } as const;
-    // Others need as long to notice the same.
+    // A missing response counts only once the guest is found silent, because the other members need as long
+    // to detect the same fault.
     if (answered || this.silent) return this.observe(now, because);
     if (this.responsePending) return;
     const reason = 'the guest has no open request: the probe does not reach it';
     this.carryOut({ type: 'decided', decision: 'note', because, reason, afterMs: 0 }, now);
   }
 
-  /** QEMU has frozen the guest by itself: the memory under it has failed. */
+  /** Records that QEMU has frozen the guest by itself, because the host's memory has failed. */
   onMemoryFailure(detail: string): void {
     const because = { source: 'QEMU', scope: 'host', severity: 'fatal', detail } as const;
     const reason = 'another member has the same guest';
     this.ports.decided({ type: 'decided', decision: 'freeze', because, reason, afterMs: 0 });
   }
 
-  /** What `source` had observed of the service is over. */
+  /** Reports that the service fault that the detector `source` observed has ended. */
   recovered(now: Milliseconds, source: string): void {
     this.step(now, { type: 'recovered', source });
   }
 
-  /** An operator has seen to the host. */
+  /** Reports that an operator has repaired the host. */
   repaired(now: Milliseconds): void {
     this.ports.survey();
     this.step(now, { type: 'mended' });
   }
 
-  /** Why a planned transfer must not go to this member; null: it may. */
+  /** Returns why a planned transfer must not go to this member; null: it may. */
   objection(now: Milliseconds, member: NodeId): string | null {
     this.ports.survey();
     return this.core.objection(now, member);
@@ -169,24 +178,30 @@ export class Guard {
     this.step(now, { type: 'tick' });
     const { keeper } = this.ports;
     const whole = keeper.runs;
-    // A copy of a guest that is silent is so from its first moment on.
+    // This also covers a newly resynced guest: a checkpoint of a silent guest is silent from the start.
     this.watchReplies(now, progress, whole);
-    // Each copy may run in a QEMU of its own.
+    // Each boot or resync may start a new QEMU process, which needs the setting again.
     const { bootOp, syncOp } = keeper.summary;
     if (whole) this.setExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
     if (this.announced !== null && now >= this.nextAt) this.broadcast(now);
   }
 
-  /** A memory error of the host can be the guest's own affair, if nobody else has it. */
+  /**
+   * Sets whether QEMU freezes the guest on a host memory error. If no other member could replace the guest,
+   * it must handle the error itself.
+   */
   private setExpendable(guest: string, is: boolean): void {
     if (this.expendable?.guest === guest && this.expendable.is === is) return;
     this.expendable = { guest, is };
     this.ports.keeper.mayGiveUp(is);
   }
 
-  /** The log's writer takes one batch after the other: what it had then is behind it soon. */
+  /**
+   * Detects a slow log disk. The log writer fsyncs one batch after another, so the entries that are due at
+   * any moment should be durable soon afterwards.
+   */
   private watchLogDisk(now: Milliseconds, { durableOp, log: { dueOp } }: PlaneProgress): void {
-    // A pause of this process is no fault of its disk.
+    // A stall of this process is not a fault of its disk.
     const wasPaused = now - this.watchedAt > this.pauseMs;
     this.watchedAt = now;
     if (wasPaused || durableOp >= (this.forcing?.op ?? 0)) this.forcing = null;
@@ -196,7 +211,7 @@ export class Guard {
     }
     const ms = now - this.forcing.since;
     if (this.ports.readiness.cpu.unstarvedMs('daemon', ms) < this.options.logSlowMs) return;
-    // Each such time is told of once.
+    // Restart the measurement, so that each slow period is reported once.
     this.forcing = { op: dueOp, since: now };
     const detail = `an fsync of the log has taken more than ${Math.round(ms)} ms`;
     this.observe(now, { source: 'log disk', scope: 'host', severity: 'recoverable', detail });
@@ -210,7 +225,9 @@ export class Guard {
     // A backup that gets no input has only the primary's open requests, as of its last checkpoint.
     const lacksInput = this.ports.keeper.has('passive') || (this.bypassesLog && progress.role !== 'leading');
     const silent = whole && !lacksInput && pendingMs >= this.options.silentMs;
-    // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
+    // A guest whose response is late becomes `quiet`, which delays resyncs from it. That must not happen
+    // while its output is held: the output may be waiting for a resync, which would then wait for the guest.
+    // After `timeoutMs` only the health core's decision counts, because a request may need no response.
     const timeoutMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const quiet = now - since >= this.options.muteMs && now - since < timeoutMs;
     this.ports.keeper.set('quiet', (quiet || this.core.mustNotSpread(now)) && heldSince === null);
@@ -271,7 +288,7 @@ export class Guard {
       keeper.send({ type: 'dropped' });
     }
     if (cause === 'DISK_FAILED') queue.generations?.forget();
-    // Past the guest's queue, which waits for this very process.
+    // Bypass the guest's queue, which is blocked on this hung process.
     if (cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE') void guest?.stop();
   }
 
@@ -300,7 +317,8 @@ export class Guard {
       case 'heal':
         return keeper.set('unresponsive', true);
       case 'boot':
-        // First: whoever leads next must know of it. What the memory of this guest tells is kept until the next one starts.
+        // Propose the boot first, so that the next primary knows of it. The quarantine keeps the guest's
+        // memory as evidence until the next guest starts.
         boots.anew(reason, now);
         return void keeper.quarantine(text, 'guest');
     }

@@ -1,4 +1,7 @@
-/** Joins the guest core (src/guest/core.ts) to the hypervisor and the data plane. The guest's state is the core's alone. */
+/**
+ * Connects the guest core (src/guest/core.ts) to the hypervisor and the data plane. Only the core changes the
+ * guest's state.
+ */
 import type { Milliseconds } from '../../consensus/types.js';
 import { GuestCore } from '../../guest/core.js';
 import type { GuestSummary, VmHistory } from '../../guest/core.js';
@@ -19,24 +22,24 @@ export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
   mark(mark: GuestMark | null): void;
   now(): Milliseconds;
   leads(): boolean;
-  /** The host's memory has failed under the guest, which was frozen for it. */
+  /** Called when the guest was frozen because the host's memory has failed. */
   memoryFailed(reason: string): void;
-  /** The guest stands still, and does so by itself. */
+  /** Called when the guest has stopped running because its kernel panicked or its watchdog expired. */
   panicked(reason: string): void;
   entered(phase: GuestPhase): void;
-  /** A condition was set or cleared, which the next tick has to report. */
+  /** Requests a prompt tick, to report a condition that was set or cleared. */
   stir(): void;
 }
 
-/** A fault has ended when it does not recur within the time of so many retries. */
+/** A fault counts as ended if it does not recur within this many retry intervals. */
 export const lapseRetries = 3;
 
 export class GuestKeeper {
   private readonly core: GuestCore;
   private readonly ports: GuestPorts;
-  /** Counts hypervisor processes. What one reports after it was told to end is not about the next. */
+  /** The number of the current hypervisor process. Late callbacks from an earlier process are ignored. */
   private process = 0;
-  /** The one that is attached to the rings. */
+  /** The number of the process that is attached to the rings; null: none is. */
   private attached: number | null = null;
   private resumeAt: Milliseconds = Infinity;
 
@@ -65,7 +68,7 @@ export class GuestKeeper {
     return this.state.phase === 'running';
   }
 
-  /** The guest is quarantined, and its memory has not been dumped. */
+  /** Whether the guest is quarantined, and its memory has not been dumped. */
   get keepsMemory(): boolean {
     return this.state.phase === 'quarantined' && !this.state.dumped;
   }
@@ -91,13 +94,15 @@ export class GuestKeeper {
       this.send({ type: 'condition', condition, until: holds ? Infinity : 0 });
   }
 
-  /** Other members are to carry the protection for so long. False: there is no guest here. */
+  /**
+   * Asks that other members protect the VM in place of this one for `ms`. Returns false if there is no guest.
+   */
   reserve(ms: Milliseconds): boolean {
     this.send({ type: 'condition', condition: 'reserved', until: this.ports.now() + ms });
     return this.has('reserved');
   }
 
-  /** False: no guest runs. */
+  /** Freezes the guest after a fault. Returns false if no guest was running. */
   quarantine(reason: string, fault: Quarantined['fault']): boolean {
     const { runs } = this;
     this.send({ type: 'quarantine', reason: `GUEST_FROZEN ${reason}`, fault });
@@ -108,14 +113,16 @@ export class GuestKeeper {
     this.ports.queue.enqueue((guest) => guest.mayGiveUp(may));
   }
 
-  /** The guest is kept, since it may be the last. */
+  /**
+   * Schedules another attempt to resume. The guest is kept, because it may be the last with the VM's state.
+   */
   resumeFailed(): void {
     if (!this.runs) return;
     this.resumeAt = this.ports.now() + bounds.diskRetryMs;
     this.holdsForRetries('resume-failed');
   }
 
-  /** While no session has the guest. */
+  /** Retries a failed resume when that is due. Must be called only while no session uses the guest. */
   retryResume(): void {
     const { queue } = this.ports;
     if (this.ports.now() < this.resumeAt) return;
@@ -134,7 +141,7 @@ export class GuestKeeper {
       this.send({ type: 'crashed', reason: 'QEMU_LOST the guest is gone' });
   }
 
-  /** For the next hypervisor process. `bootOp`: 0 if it is to receive a checkpoint. */
+  /** Returns the callbacks for the next hypervisor process. `bootOp`: 0 if it is to receive a checkpoint. */
   callbacks(bootOp: Op): GuestCallbacks {
     const process = ++this.process;
     const current =
@@ -143,7 +150,7 @@ export class GuestKeeper {
         if (process === this.process) handle(...args);
       };
     return {
-      // Only when the guest before has left the rings are they made empty.
+      // The rings are emptied only after the previous guest has detached from them.
       onEmpty: (links) => this.ports.plane.expectGuest(links),
       onReady: current(() => this.send({ type: 'ready', bootOp })),
       onExit: current((reason) => this.send({ type: 'crashed', reason })),
@@ -152,7 +159,7 @@ export class GuestKeeper {
       ),
       onDiskError: current((reason) => this.onDiskError(reason)),
       onPanic: current((reason) => {
-        // Before it was ready nobody had it, and nothing is to be learnt from others.
+        // A guest that panics while booting has never served, and there is no other guest to compare it with.
         if (this.state.phase === 'booting') this.send({ type: 'crashed', reason: `QEMU_LOST ${reason}` });
         else this.ports.panicked(reason);
       }),
@@ -162,7 +169,7 @@ export class GuestKeeper {
     };
   }
 
-  /** Dumps a quarantined guest that is about to end. */
+  /** Dumps the memory of a quarantined guest that is about to be stopped. */
   async saveEvidence(guest: GuestRunner, evidence: string): Promise<void> {
     try {
       await guest.freeze();
@@ -232,13 +239,13 @@ export class GuestKeeper {
     });
   }
 
-  /** QEMU pauses the guest before it sees the error, and retries. */
+  /** QEMU pauses the guest before the guest sees the error, and the request is retried. */
   private onDiskError(reason: string): void {
     if (!this.has('disk-stalled')) this.ports.log('error', `DISK_FAILED: ${reason}`);
     this.holdsForRetries('disk-stalled');
   }
 
-  /** The condition lapses unless a retry fails too. */
+  /** Sets a condition that expires unless a retry fails too. */
   private holdsForRetries(condition: GuestCondition): void {
     this.send({ type: 'condition', condition, until: this.ports.now() + lapseRetries * bounds.diskRetryMs });
   }

@@ -1,7 +1,7 @@
 /**
- * What the guest is told, one after the other, in the order in which it was asked for: a guest must not be resumed
- * before the stop that is under way. Every collection of its dirty log passes through here, so that no write is missed
- * from the start of a hypervisor process to its end.
+ * Runs commands to the guest one at a time, in the order of their requests. For example, a resume must not
+ * overtake a pause in progress. Every collection of the dirty log also passes through this queue, so that no
+ * write is missed during the life of a hypervisor process.
  */
 import type { NodeId } from '../../consensus/types.js';
 import { DiskGenerations } from '../../guest/generations.js';
@@ -17,11 +17,11 @@ import { DurableGenerations } from './durable-generations.js';
 import { StreamCalls } from './stream-calls.js';
 import type { EnginePorts, TransferFiles } from '../types.js';
 
-/** The answers of a guest that is made to stand still, in the order in which they come. */
+/** The pending results of pausing the guest for a checkpoint, in the order in which they arrive. */
 export interface Freeze {
   readonly session: SessionId;
   readonly paused: Promise<void>;
-  /** Pages that it had changed by then. */
+  /** The number of pages that the guest had dirtied by the pause. */
   readonly collected: Promise<number>;
   readonly saved: Promise<unknown>;
 }
@@ -29,17 +29,23 @@ export interface Freeze {
 export interface QueuePorts extends Pick<EnginePorts, 'guest' | 'disks' | 'log'> {
   readonly plane: Pick<DataPlane, 'progress' | 'transferCollected' | 'transferForget' | 'transferRebase'> &
     Omit<StreamCommands, 'streamDrop' | 'streamCover'>;
-  /** The guest cannot be resumed. */
+  /** Called when the guest cannot be resumed. */
   stuck(): void;
 }
 
-/** A session collects at most twice before the data plane has answered it, and so has read the files. So does a backup. */
+/**
+ * The number of dirty-log files, which are used in rotation. A session collects at most twice before the data
+ * plane has read those files and answered. The same holds for `falcon backup`.
+ */
 export const dirtyFiles = 2 * (lanes.length + 1);
 
 export class GuestQueue {
-  /** The vm-sync at which this guest and a peer's were equal last, and every change since is known. */
+  /**
+   * Each peer's common base: the last vm-sync at which its guest equalled the local one. Every change since
+   * then is tracked.
+   */
   readonly bases = new Map<NodeId, Op>();
-  /** null: there are no disks here. */
+  /** null: this member has no disks. */
   readonly generations: DiskGenerations | null = null;
   readonly durable: DurableGenerations | null = null;
   readonly stream: StreamCalls;
@@ -49,13 +55,13 @@ export class GuestQueue {
   private logging = false;
   private collections = 0;
   private finished = 0;
-  /** Pages of all collections, and how many there were when a peer's copy was made. */
+  /** The total of dirty pages in all collections, and each peer's `allChanged` at its last checkpoint. */
   private changed = 0;
   private readonly copiedAt = new Map<NodeId, number>();
   private last: Promise<void> = Promise.resolve();
   private queued = 0;
 
-  /** `replicated`: another member can run the guest. */
+  /** `replicated`: returns whether another member can run the guest. */
   constructor(ports: QueuePorts, dirtyPath: TransferFiles['dirty'], replicated: () => boolean) {
     this.ports = ports;
     this.stream = new StreamCalls(ports.plane);
@@ -73,17 +79,17 @@ export class GuestQueue {
     return this.queued > 0;
   }
 
-  /** Settles when all that has been enqueued is done. */
+  /** Settles when all work that has been enqueued so far is done. */
   get drained(): Promise<void> {
     return this.last;
   }
 
-  /** The dirty log is on. */
+  /** Whether QEMU's dirty log is on. */
   get tracking(): boolean {
     return this.logging;
   }
 
-  /** How many collections have been answered. */
+  /** The number of completed collections of the dirty log. */
   get collected(): number {
     return this.finished;
   }
@@ -98,19 +104,22 @@ export class GuestQueue {
       .finally(() => this.queued--);
   }
 
-  /** Nothing is known of what the guest's memory has in common with any peer's. */
+  /**
+   * Forgets all common bases, so that nothing is assumed about what any peer's memory shares with this
+   * guest's.
+   */
   forgetBases(): void {
     this.bases.clear();
     this.ports.plane.transferForget(null);
   }
 
-  /** The common point with the peer is this epoch of the stream, and no longer a vm-sync. */
+  /** Makes this epoch of the stream the common base with the peer, instead of a vm-sync. */
   rebase(peer: NodeId, epoch: number): void {
     this.bases.delete(peer);
     this.ports.plane.transferRebase(peer, epoch);
   }
 
-  // ---- for work that is enqueued
+  // ---- to be called only from enqueued work
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
     await this.replace(guest, () => {
@@ -128,7 +137,7 @@ export class GuestQueue {
     }
   }
 
-  /** The guest stays for the next daemon. */
+  /** Pauses the guest and records its last writes, but leaves it for the next daemon to adopt. */
   async leave(guest: GuestRunner): Promise<void> {
     await this.closeLog(guest, () => this.generations?.forget());
     this.durable?.closeGap();
@@ -143,14 +152,14 @@ export class GuestQueue {
     await this.replace(guest, () => guest.stop());
   }
 
-  /** After such a fault the dirty log is not trusted. */
+  /** Freezes the guest after a fault. Its dirty log is no longer trusted. */
   async quarantine(guest: GuestRunner): Promise<void> {
     this.logging = false;
     this.generations?.forget();
     await guest.freeze();
   }
 
-  /** A migration needs QEMU's dirty log for itself. The next session turns it on again. */
+  /** Turns the dirty log off, because a migration needs it for itself. The next session turns it on again. */
   async untrack(guest: GuestRunner): Promise<void> {
     if (!this.logging) return;
     this.logging = false;
@@ -160,7 +169,10 @@ export class GuestQueue {
     await guest.dirtyStop();
   }
 
-  /** The dirty log restarts with the new size while the guest is paused. No session may run. */
+  /**
+   * Grows a disk. The dirty log restarts with the new size while the guest is paused. No session may be
+   * running.
+   */
   async growDisk(guest: GuestRunner, name: string, bytes: number): Promise<void> {
     const { logging } = this;
     this.forgetBases();
@@ -175,7 +187,10 @@ export class GuestQueue {
     }
   }
 
-  /** Pages changed since the last collection, told to the native side; 0 when only now changes begin to be noted. */
+  /**
+   * Collects the dirty log, and passes it to the data plane. Returns the number of pages dirtied since the
+   * last collection, or 0 if this call turns the log on.
+   */
   async collect(guest: GuestRunner, session: SessionId): Promise<number> {
     try {
       if (!this.logging) {
@@ -188,7 +203,8 @@ export class GuestQueue {
       this.ports.plane.transferCollected(session, file);
       return pages;
     } catch (error) {
-      // It may have been done all the same: then nobody knows of these changes any more, whatever they are counted against.
+      // QEMU may have cleared its log despite the error. These changes would then be lost, so all bases and
+      // generations are void.
       this.generations?.forget();
       this.forgetBases();
       throw error;
@@ -196,28 +212,30 @@ export class GuestQueue {
   }
 
   /**
-   * Stop, changes and state are asked for at once: a guest carries out what it is told in that order, and nobody waits for
-   * an answer before the next is asked. What comes of it counts even if its session is given up meanwhile.
+   * Pauses the guest, collects its dirty log and saves its device state. The three commands are issued
+   * together, since the guest executes them in order. The collected pages are recorded even if the session is
+   * aborted meanwhile.
    */
   freeze(guest: GuestRunner, session: SessionId, stateFile: string): Freeze {
-    // Who has given up asks for none of them.
+    // An aborted session awaits none of these promises, so their rejections must be marked as handled.
     const asked = <T>(answer: Promise<T>): Promise<T> => {
       answer.catch(() => undefined);
       return answer;
     };
     const paused = asked(guest.pause());
     const collected = asked(this.collect(guest, session));
-    // QEMU has one file for its dirty log: another session's collection must not overtake this one's answer.
+    // QEMU has one file for its dirty log, so another session must not collect before this collection is
+    // done.
     const settled = paused.finally(() => collected.catch(() => undefined));
     return { session, paused: asked(settled), collected, saved: asked(guest.saveState(stateFile)) };
   }
 
-  /** A copy for this peer is made now. */
+  /** Records that a checkpoint for the peer is being taken now. */
   copied(peer: NodeId): void {
     this.copiedAt.set(peer, this.allChanged);
   }
 
-  /** At most so many pages have been changed and collected since. */
+  /** Returns an upper bound on the pages that were dirtied and collected since the peer's last checkpoint. */
   changedSince(peer: NodeId): number {
     return this.allChanged - (this.copiedAt.get(peer) ?? 0);
   }
@@ -231,7 +249,10 @@ export class GuestQueue {
     }
   }
 
-  /** From the guest's first instruction on. A VM on one host has a lineage for its incremental backups. */
+  /**
+   * Whether the dirty log must be on from the guest's first instruction. An unreplicated VM needs it only if
+   * it has a lineage, for incremental `falcon backup`.
+   */
   private get needsLog(): boolean {
     return this.generations !== null && (this.replicated() || this.generations.lineage.length > 0);
   }
@@ -250,7 +271,10 @@ export class GuestQueue {
     return { file, pages };
   }
 
-  /** `end` ends the hypervisor. If that has crashed or hangs, the write intents then bound what it has not reported. */
+  /**
+   * Runs `end`, which stops the current hypervisor process. If that process has crashed or hangs, the write
+   * intents bound the writes that it has not reported.
+   */
   private async replace(guest: GuestRunner, end: () => Promise<void>): Promise<void> {
     await this.closeLog(guest, () => this.durable?.lostWrites());
     try {
@@ -260,7 +284,7 @@ export class GuestQueue {
     }
   }
 
-  /** Stops the guest and notes its last writes, or calls `onLost`. */
+  /** Pauses the guest and records its last writes. Calls `onLost` if they cannot be collected. */
   private async closeLog(guest: GuestRunner, onLost: () => void): Promise<void> {
     const { logging, generations } = this;
     this.logging = false;
@@ -276,7 +300,7 @@ export class GuestQueue {
   }
 }
 
-/** What the guests of two replicas must have in common for one to become the other. */
+/** Describes the machine and its disk sizes. Two guests can exchange checkpoints only if these are equal. */
 export function machineOf(machine: string, guest: GuestRunner): string {
   const sizes = guest.disks.map(({ name, bytes }) => `, ${name} ${bytes / mebibyte} MiB`);
   return `${machine}${sizes.join('')}`;

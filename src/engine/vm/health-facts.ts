@@ -1,4 +1,4 @@
-/** Puts a survey, and what the detectors have found, into the terms of the health core. */
+/** Converts a survey and the detectors' findings into the input of the health core. */
 import type { NodeId } from '../../consensus/types.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { isInSync } from '../../guest/rank.js';
@@ -14,15 +14,15 @@ const notServing: readonly GuestCondition[] = ['passive', 'stale', 'failing-over
 
 export interface Findings {
   readonly primary: NodeId | null;
-  /** As `Cluster.leads`. */
+  /** See `Cluster.leads`. */
   readonly leads: boolean;
   readonly gateOpen: boolean;
   readonly inputFillsLog: boolean;
-  /** Of this member's sessions. */
+  /** The targets of the resyncs that this member is sending. */
   readonly targets: readonly NodeId[];
-  /** Members that another member does not receive from. */
+  /** See `Readiness.cut`. */
   readonly cut: readonly NodeId[];
-  /** The members that receive clients' frames while this one does not. */
+  /** Returns the members that receive clients' frames while `node` does not. */
   readonly receivingInstead: (node: NodeId) => readonly NodeId[];
 }
 
@@ -63,7 +63,10 @@ function memberOf(member: RankedMember, { primary, targets, cut, receivingInstea
   };
 }
 
-/** By the primary's own report. Entries wait behind input for a guest that hangs, so the set that is known here may be old. */
+/**
+ * Whether the primary's guest runs as the VM, judged by the primary's own report. The in-sync set that is
+ * known locally may be out of date, because its entries queue behind the input for a hung guest.
+ */
 function runsAsVm(node: NodeId, { phase, conditions, inSync }: GuestReport): boolean {
   const isInSet = inSync === 0 || hasMember(Math.max(inSync, 0), node);
   return phase === 'running' && isInSet && !conditions.some((one) => notServing.includes(one));

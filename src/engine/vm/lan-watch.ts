@@ -1,23 +1,23 @@
 /**
- * Whether the VM's network reaches this replica. Pure: counts in, an answer out.
+ * Detects that the VM's network does not reach a replica. This class is pure: it only compares frame counts.
  *
- * Each replica counts the frames for the VM that its tap shows; taps that hear the same network count alike. A primary
- * whose tap is silent while another's is not serves nobody, however well the replicas hear each other: a cable, or a firewall,
- * is between it and the clients.
+ * Each replica counts the frames for the VM that arrive on its tap, and taps on the same network count alike.
+ * A primary whose tap is silent while another's is not serves no client, however well the replicas reach each
+ * other. A failed link or a firewall separates it from the clients.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 
 export interface LanWatchOptions {
-  /** So long a tap must have been silent while others heard something. */
+  /** How long a tap must have been silent while other taps received frames. */
   readonly deafMs: Milliseconds;
-  /** So many frames others must have heard meanwhile: a lost one proves nothing. */
+  /** How many frames another tap must have received meanwhile. A single lost frame proves nothing. */
   readonly framesMin: number;
 }
 
 interface Ear {
   frames: number;
   movedAt: Milliseconds;
-  /** What the others had heard when this one heard something last, and when they first told of more. */
+  /** Each other tap's count when this tap last received a frame, and when that tap first reported more. */
   readonly others: Map<NodeId, { readonly frames: number; readonly moreAt: Milliseconds | null }>;
 }
 
@@ -29,19 +29,19 @@ export class LanWatch {
     this.options = options;
   }
 
-  /** `frames`: heard by this member since its start. */
+  /** Records a member's count. `frames`: the total that its tap has received since the member started. */
   heard(member: NodeId, frames: number, now: Milliseconds): void {
     const ear = this.ears.get(member);
-    // One that counts anew has restarted.
+    // Any change counts as activity, even a decrease, which means that the member has restarted.
     if (ear !== undefined && frames === ear.frames) return;
     const others = [...this.ears].map(([other, { frames: count }]) => {
       return [other, { frames: count, moreAt: null }] as const;
     });
     this.ears.set(member, { frames, movedAt: now, others: new Map(others) });
     for (const other of this.ears.values()) {
-      // Reports come late: what a member tells just after another one heard something may be the same traffic.
+      // Reports are delayed, so frames reported just after another tap's activity may be the same traffic.
       const same = now - other.movedAt < this.options.deafMs / 3;
-      // What a newcomer had heard before says nothing about the others.
+      // The frames that a newly seen member received earlier are no evidence against the other taps.
       const before = other.others.get(member);
       if (same || before === undefined) other.others.set(member, { frames, moreAt: null });
       else if (before.moreAt === null) other.others.set(member, { ...before, moreAt: now });
@@ -53,7 +53,10 @@ export class LanWatch {
     for (const ear of this.ears.values()) ear.others.delete(member);
   }
 
-  /** Members that hear the network while `member` has not for a while, the one that hears most first. */
+  /**
+   * If the tap of `member` has been silent for a while, returns the members whose taps received frames
+   * meanwhile. The member with the most frames is first.
+   */
   hearingInstead(member: NodeId, now: Milliseconds): NodeId[] {
     const ear = this.ears.get(member);
     if (ear === undefined || now - ear.movedAt < this.options.deafMs) return [];
@@ -63,9 +66,10 @@ export class LanWatch {
     });
     return since
       .filter(({ other, frames, movedAt, moreAt }) => {
-        // Clients that get no answer ask less and less often.
+        // Clients that get no response retry at growing intervals, so allow a long window.
         const lately = now - movedAt < 4 * this.options.deafMs;
-        // They do ask again. One report that came very late tells of the same traffic.
+        // Clients do retry, so require a second increase. A single one may be a very late report of old
+        // traffic.
         const again = moreAt !== null && movedAt - moreAt >= this.options.deafMs / 3;
         return other !== member && lately && again && frames >= this.options.framesMin;
       })

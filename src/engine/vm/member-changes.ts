@@ -1,6 +1,6 @@
 /**
- * The primary's side of adding and removing members: one change at a time, each when the one before has settled. It
- * promotes a learner by itself once that has caught up.
+ * The primary's side of adding and removing members. Changes run one at a time, each after the previous one
+ * has settled. A learner is promoted automatically once it has caught up.
  */
 import {
   changed,
@@ -45,7 +45,7 @@ export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'speaks'
   readonly record: Pick<SharedRecord, 'current' | 'isOnMajority'>;
   readonly disks: Pick<DiskRecord, 'isKnown'> | null;
   verdict(facts: LeadingFacts): Verdict<NodeId>;
-  /** No lease of this replica is longer. */
+  /** Returns an upper bound on the length of this replica's leases. */
   leaseMs(): Milliseconds;
   handsOver(): boolean;
 }
@@ -55,9 +55,11 @@ interface Request {
   readonly view: View;
   readonly until: Milliseconds;
   readonly resolve: (outcome: MemberOutcome) => void;
-  /** What it waited for last; null: the log. */
+  /** What the request last had to wait for; null: only for the log. */
   obstacle: string | null;
-  /** Of a voter's removal: the voters that stay, and since when the verdict counts by them too. */
+  /**
+   * For the removal of a voter: the remaining voters, and since when the verdict has also counted by them.
+   */
   staying: { readonly voters: readonly NodeId[]; readonly since: Milliseconds } | null;
 }
 
@@ -65,9 +67,12 @@ export class MemberChanges {
   private readonly options: EngineOptions;
   private readonly ports: MemberChangesPorts;
   private request: Request | null = null;
-  /** It may be committed at any moment. Nothing else is proposed in its view before it is. */
+  /**
+   * The proposed membership, which may be committed at any moment. No other is proposed in its view until
+   * then.
+   */
   private proposed: { readonly membership: Membership; readonly at: Milliseconds } | null = null;
-  /** Since when the data plane is known to count by these voters. */
+  /** The bit mask of the voters that the data plane uses, and since when it is known to use them. */
   private counting = { voters: 0, since: 0 };
   /** A learner has caught up when it holds what was committed one tick earlier. */
   private committedOp: Op = 0;
@@ -77,7 +82,10 @@ export class MemberChanges {
     this.ports = ports;
   }
 
-  /** On the primary of `view`. It is done when the change is confirmed, also if it was made before. */
+  /**
+   * Requests a change, on the primary of `view`. Resolves to `done` once the change is confirmed, even if it
+   * had been made before.
+   */
   ask(change: MemberChange, view: View): Promise<MemberOutcome> {
     if (this.request !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
@@ -90,7 +98,10 @@ export class MemberChanges {
     this.end('deposed');
   }
 
-  /** On a primary. null: all go by one membership. */
+  /**
+   * On a primary: returns the other sets of voters that the verdict must allow for during a change. null: all
+   * members use the same membership.
+   */
   transition(progress: PlaneProgress): Transition | null {
     const { membership, peers } = this.ports;
     const lagging = [...membership.stored]
@@ -150,8 +161,11 @@ export class MemberChanges {
   }
 
   /**
-   * Hosts may have died unnoticed while the verdict tolerated more failures than the remaining voters can. So the verdict
-   * comes down first, and a removal then waits until a majority of those voters has shown that it is still alive.
+   * Whether a majority of the voters that remain after a removal is alive.
+   *
+   * Hosts may have died unnoticed while the verdict tolerated more failures than the remaining voters can. So
+   * the verdict is lowered first, and the removal then waits for new activity from a majority of those
+   * voters.
    */
   private restIsAlive(now: Milliseconds): boolean {
     const { request } = this;
@@ -161,7 +175,7 @@ export class MemberChanges {
     if (role === 'learner') return true;
     request.staying ??= { voters: membership.seats.members.filter((node) => node !== id), since: now };
     const { voters, since } = request.staying;
-    // What was on its way has arrived after a lease.
+    // Activity within the first lease proves nothing, because it may have been in flight.
     const alive = voters.filter(
       (node) => node === this.options.core.self || peers.isHeard(node, since + this.ports.leaseMs()),
     );
@@ -183,7 +197,10 @@ export class MemberChanges {
     return acked[node] !== null && roster.isHeard(node) && peers.reports.get(node)?.recovering === false;
   }
 
-  /** After the first change the handshake refuses older releases. */
+  /**
+   * Returns a refusal if a member runs an older release. That matters only for the first change, because the
+   * handshake refuses older releases afterwards.
+   */
   private olderMember(change: MemberChange): string | null {
     const { current } = this.ports.membership;
     if (hasChanged(current)) return null;
@@ -196,7 +213,7 @@ export class MemberChanges {
     return older === undefined ? null : `${older.name} runs an older release, or has not been reachable`;
   }
 
-  /** What the change has to wait for; null: nothing. */
+  /** Returns what the change must wait for; null: nothing. */
   private obstacle(change: MemberChange, facts: LeadingFacts): string | null {
     const { membership, record, disks } = this.ports;
     if (this.ports.handsOver()) return 'a leadership transfer is under way';
@@ -205,14 +222,19 @@ export class MemberChanges {
     if (change.type === 'remove' && role === 'learner') return null;
     const verdict = this.ports.verdict(facts);
     if (!isRunning(verdict)) return 'the VM is not running';
-    // Both live on a majority, outside of the log. Each majority has to pass them on to the next.
+    // The disk note and the cluster record are stored on a majority, outside the log. Each majority must pass
+    // them on to the next.
     if (disks?.isKnown(facts.view) === false) return 'no majority has noted whose disks are the newest';
     if (!record.isOnMajority) return 'no majority has stored the cluster record';
     if (change.type === 'promote') return null;
     return removalObstacle(verdict, this.options.core.self, id, membership.seats.witnesses);
   }
 
-  /** A lease that the voters before have granted need not overlap with a majority of the voters after the next change. */
+  /**
+   * Whether a full lease has passed since the data plane began to use the current voters. The next change
+   * waits for that, because the majority that granted an older lease need not overlap a majority after that
+   * change.
+   */
   private hasOutlivedLease(now: Milliseconds): boolean {
     const { voters, since } = this.counting;
     return voters === maskOf(this.ports.membership.seats.members) && now >= since + this.ports.leaseMs();

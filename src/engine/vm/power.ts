@@ -1,4 +1,7 @@
-/** Resets, power-offs and shutdowns. The primary turns each into a halt entry, which ends the guests of all members. */
+/**
+ * Handles resets, power-offs and shutdowns. The primary turns each into a halt entry, which stops the guests
+ * of all members.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { desiredIn } from '../../guest/record.js';
 import type { PowerOrder } from '../../guest/record.js';
@@ -21,7 +24,7 @@ export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
   readonly record: Pick<SharedRecord, 'current' | 'commit' | 'propose'>;
 }
 
-/** An operator's order to end one boot of the VM and begin the next. It lapses with the view. */
+/** An operator's order to reboot or reset the VM. It applies to one boot, and expires with the view. */
 export interface RestartOrder {
   readonly how: 'reboot' | 'reset';
   readonly view: View;
@@ -42,7 +45,7 @@ export class Power {
   private restartOrder: RestartOrder | null = null;
   private pressAt: Milliseconds = 0;
   private departsUntil: Milliseconds = -Infinity;
-  /** A proposal may be dropped, and is repeated then. */
+  /** The earliest time for the next proposal. A proposal may be dropped, and is then repeated. */
   private proposeAt: Milliseconds = 0;
 
   constructor(options: EngineOptions, ports: PowerPorts) {
@@ -58,7 +61,10 @@ export class Power {
     return desiredIn(this.ports.record.current, view);
   }
 
-  /** This replica is about to stop, and boots no guest. That lapses unless it is repeated. */
+  /**
+   * Records that this replica is about to stop, and must not boot a guest. This expires unless it is
+   * repeated.
+   */
   depart(now: Milliseconds): void {
     this.departsUntil = now + bounds.departureLapseMs;
   }
@@ -67,11 +73,14 @@ export class Power {
     return now < this.departsUntil;
   }
 
-  /** On the primary of `view`. A VM that has powered itself off stays `stopped` through a `down`. */
+  /**
+   * Commits the desired power state, on the primary of `view`. An order of `down` leaves a VM that has
+   * powered itself off `stopped`.
+   */
   order(desired: 'running' | 'down', graceMs: Milliseconds, view: View): Promise<ChangeOutcome> {
     const { record, roster } = this.ports;
     if (desired === 'down' && this.desired(view) === 'stopped') return Promise.resolve('done');
-    // They know no desired state, so there is nothing for them to store.
+    // Members with an older release have no desired state to store, so they count as having stored it.
     const isOlder = (node: NodeId): boolean =>
       roster.isHeard(node) && this.ports.speaks(node) < verdictProtocol;
     return record.commit(
@@ -81,34 +90,39 @@ export class Power {
     );
   }
 
-  /** On the primary. A reset takes the place of a reboot that is under way, and not the reverse. */
+  /** Orders a restart, on the primary. A reset overrides a reboot in progress, but not the reverse. */
   restart(order: RestartOrder): void {
     const { how, view, bootOp } = this.restartOrder ?? {};
     if (how !== 'reset' || view !== order.view || bootOp !== order.bootOp || order.how === 'reset')
       this.restartOrder = order;
   }
 
-  /** The power button of the guest here. It may be called at any rate. */
+  /**
+   * Presses the power button of the local guest. Calls are rate-limited, so it may be called on every tick.
+   */
   press(now: Milliseconds): void {
     if (now < this.pressAt) return;
     this.pressAt = now + bounds.powerButtonMs;
     this.ports.queue.enqueue((guest) => guest.powerButton());
   }
 
-  /** A halt entry has come through the log. `leads`: this replica has proposed it. */
+  /** Handles a committed halt entry. `leads`: this replica proposed it. */
   halted(op: Op, cause: HaltCause, view: View, leads: boolean): void {
     const { keeper, roster, boots } = this.ports;
     this.cause = cause;
     if (leads && keeper.state.phase !== 'absent') this.ports.announce({ type: 'halt', cause });
     if (this.desired(view) !== 'running') boots.expect('an operator has started the VM');
-    // One that resets before it is ever ready is in a crash loop.
+    // Only a guest that became ready has rebooted. One that resets before that is in a crash loop.
     else if (cause === 'reset' && keeper.history.ranBootOp === keeper.history.bootOp)
       boots.expect('the guest has rebooted');
     roster.holders.halted(op);
     keeper.send({ type: 'vm-halt', op });
   }
 
-  /** `speaksForVm`: the guest here is the VM, and a majority knows whose disks those are. */
+  /**
+   * `guestIsVm`: the local guest is the VM, and a majority has recorded that this member has the newest
+   * disks.
+   */
   decide(facts: LeadingFacts, speaksForVm: boolean): void {
     const { state } = this.ports.keeper;
     const { view } = facts;
@@ -123,7 +137,8 @@ export class Power {
       });
     }
     const { succession, members, own } = facts.survey;
-    // A member of protocol 10 boots only when no guest at all is left, and would hand leadership back.
+    // Halt the stale guests first. A member of protocol 10 boots only when no guest at all is left, and would
+    // otherwise hand leadership back.
     if (
       succession.type === 'boot' &&
       succession.node !== own.node &&
@@ -135,7 +150,8 @@ export class Power {
     if (restart === 'reset') this.propose(facts, { halt: 'reset' });
     if (restart === 'reboot') this.press(facts.now);
     if (desired === 'down') this.shutDown(facts);
-    // A primary that did not know of the power-off has booted it. A VM that runs is never stopped for that.
+    // A primary that did not know of the power-off has booted the VM. A running VM is never stopped for that
+    // reason, so the record is corrected instead.
     if (desired === 'stopped') this.propose(facts, { power: this.next(view, 'running', 0) });
   }
 

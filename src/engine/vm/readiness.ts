@@ -1,6 +1,6 @@
 /**
- * Proves continuously that this member could serve: it takes or loads checkpoints, its QEMU responds, its volumes take
- * writes, and its link to the VM's LAN works. What follows from a fault is decided in src/health.
+ * Checks continuously that this member could serve: it takes or loads checkpoints, its QEMU responds, its
+ * volumes accept writes, and its link to the VM's LAN works. src/health decides how to react to a fault.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
@@ -21,7 +21,7 @@ import { RepeatedProbe } from './repeated-probe.js';
 import type { Survey } from './roster.js';
 import type { EnginePorts, ReadinessOptions } from '../types.js';
 
-/** For replicas that are taken to be ready. */
+/** Options that disable all probes, so that the replica is assumed to be ready. */
 export const unprobed: ReadinessOptions = {
   pingMs: Infinity,
   hangMs: Infinity,
@@ -42,20 +42,24 @@ export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
   readonly checkpoints: Pick<CheckpointTest, 'run' | 'hasFailed' | 'onContinued'>;
   primary(): NodeId | null;
-  /** A session keeps QEMU from reading its taps. */
+  /** Whether a session has paused the guest, which keeps QEMU from reading its taps. */
   isPaused(): boolean;
 }
 
-/** So many entries within `linkSilentMs` are clients' frames. */
+/** With this many log entries within `linkSilentMs`, the VM counts as loaded by clients. */
 const loadedEntries = 200;
-/** The replicas' own entries are fewer in that time. */
+/**
+ * The replicas themselves append fewer entries than this within `linkSilentMs`, so this many show a client.
+ */
 const clientEntries = 8;
 
 export function hasImageRoom({ faults }: Pick<HostReport, 'faults'>): boolean {
   return !faults.includes('IMAGE_VOLUME_FULL') && !faults.includes('IMAGE_VOLUME_FAILED');
 }
 
-/** A stalled QEMU reports no beacon as missing, although it has received none. */
+/**
+ * Whether the member reads its taps. A stalled QEMU reports no beacon as missing, although it receives none.
+ */
 function readsTaps(report: GuestReport): boolean {
   const faults = faultsOf(report);
   const stalled = stallOf({ faults }) !== undefined || faults.includes('IMAGE_VOLUME_FAILED');
@@ -64,7 +68,7 @@ function readsTaps(report: GuestReport): boolean {
 
 export class Readiness {
   report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven' | 'recheckedFor'>;
-  /** Members that other members have not received from for a while. */
+  /** The members whose links are down: other members have not received from them for a while. */
   cut: readonly NodeId[] = [];
   readonly cpu: CpuShortage;
   private readonly options: ReadinessOptions;
@@ -74,10 +78,14 @@ export class Readiness {
   private readonly logVolume: RepeatedProbe<VolumeState>;
   private readonly imageVolumes: RepeatedProbe<VolumeState>;
   private readonly checkpoint: RepeatedProbe<void>;
-  /** The primary's fault for which the probes are repeated, and since when; null: they have been. */
+  /**
+   * The primary's fault for which the probes are being repeated, and since when; null: no recheck is pending.
+   */
   private recheck: { readonly faultAt: number; readonly since: Milliseconds } | null = null;
   private recheckedFor = 0;
-  /** The request for a checkpoint, and for how long nothing has explained that it is not answered. */
+  /**
+   * The pending checkpoint request, and how long it has been unanswered with no other fault to explain that.
+   */
   private owed: { readonly requestedAt: Milliseconds | null; readonly ms: Milliseconds } = {
     requestedAt: null,
     ms: 0,
@@ -109,7 +117,7 @@ export class Readiness {
     this.lan = new LanLink(self, options.linkSilentMs);
   }
 
-  /** No client reaches the guest here. */
+  /** Whether the local guest is unreachable for all clients. */
   get isDisconnected(): boolean {
     return this.lan.isDown && !(this.lan.mayBePeers && this.load.entries >= clientEntries);
   }
@@ -123,7 +131,7 @@ export class Readiness {
   }
 
   tick(now: Milliseconds, progress: PlaneProgress, survey: Survey): void {
-    // A pause of this process is nobody else's silence.
+    // Cap the elapsed time, so that a stall of this process does not count as silence of what it probes.
     const elapsedMs = Math.min(now - (this.tickedAt ?? now), this.options.pingMs);
     this.tickedAt = now;
     this.watchCpu(now, progress);
@@ -149,7 +157,10 @@ export class Readiness {
     return [this.qemu, this.logVolume, this.imageVolumes, this.checkpoint];
   }
 
-  /** The primary's fault may have struck this member too, after its last probes. */
+  /**
+   * Repeats all probes when the primary reports a new fault. The same fault may have struck this member since
+   * its last probes.
+   */
   private beginRecheck(now: Milliseconds, { others }: Survey): void {
     const primary = this.ports.primary();
     const faultAt = others.find(({ node }) => node === primary)?.report?.faultAt ?? 0;
@@ -168,7 +179,10 @@ export class Readiness {
     this.recheck = null;
   }
 
-  /** A fault that stops the guest has a name and a rank of its own. */
+  /**
+   * Times the pending checkpoint. Time does not count while another fault stops the guest, because that fault
+   * is reported with its own name and severity.
+   */
   private watchCheckpoint(elapsedMs: Milliseconds, requestedAt: Milliseconds | null): void {
     const { keeper } = this.ports;
     const isStopped = !keeper.runs || keeper.has('disk-stalled') || keeper.has('resume-failed');
@@ -196,9 +210,10 @@ export class Readiness {
       silentMs >= volumeHangMs ? 'failed' : result,
     );
     const holds: Record<MemberFault, boolean> = {
-      // QEMU waits for its disks, so the volume is the cause to name.
+      // QEMU blocks on its disks, so a failed image volume is reported as the cause instead.
       QEMU_HUNG: this.qemu.silentMs >= hangMs && images !== 'failed',
-      // A log that waits for room is worse off than one that reuses its own.
+      // A log writer that stays blocked counts as failed. That is worse than a full volume on which the log
+      // can still reuse its own segments.
       LOG_VOLUME_FAILED: log === 'failed' || writer === 'failed' || this.logBlockedMs >= volumeHangMs,
       IMAGE_VOLUME_FAILED: images === 'failed',
       LAN_LINK_DOWN: this.lan.isDown,
@@ -238,9 +253,10 @@ export class Readiness {
       const entries = leads ? progress.commitOp - this.load.commitOp : 0;
       this.load = { at: now, commitOp: progress.commitOp, entries };
     }
-    // Without a guest nothing reads the taps, so nothing could clear an old finding.
+    // Without a guest nothing reads the taps, so an old finding could never be cleared. Reset it.
     if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
-    // The taps queue what arrives in a short pause. Under load a guest is paused for most of the time.
+    // A short pause counts as listening time, because the taps queue what arrives meanwhile. Under load, a
+    // guest is paused for most of the time.
     const listenedMs = listens ? elapsedMs + (this.unreadMs <= pingMs / 2 ? this.unreadMs : 0) : 0;
     this.unreadMs = listens ? 0 : this.unreadMs + elapsedMs;
     const { answeredAt } = progress.lan;

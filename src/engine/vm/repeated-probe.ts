@@ -1,20 +1,23 @@
-/** A question that is asked at intervals, one at a time, and for how long its answer has been outstanding. */
+/** Runs a probe at intervals, one at a time, and measures how long its answer has been outstanding. */
 import type { Milliseconds } from '../../consensus/types.js';
 
 export class RepeatedProbe<Result> {
-  /** Of the last answer. */
+  /** The result of the last completed probe. */
   result: Result | undefined;
-  /** As far as `tick` has counted it. */
+  /** How long the current probe has been unanswered, as the sum of the `elapsedMs` passed to `tick`. */
   silentMs: Milliseconds = 0;
   private readonly intervalMs: Milliseconds;
   private readonly probe: () => Promise<Result> | undefined;
   /** null: no answer is outstanding. */
   private sentAt: Milliseconds | null = null;
   private nextAt: Milliseconds = 0;
-  /** The question is to be asked at once; it has been since, and is not answered yet. */
+  /**
+   * The state of a `repeat`. `due`: the probe has yet to be sent. `asked`: it was sent, and is not answered
+   * yet.
+   */
   private repeats: 'due' | 'asked' | null = null;
 
-  /** `probe` never rejects; undefined: there is nothing to ask. */
+  /** `probe` must never reject. It returns undefined if there is nothing to probe. */
   constructor(intervalMs: Milliseconds, probe: () => Promise<Result> | undefined) {
     this.intervalMs = intervalMs;
     this.probe = probe;
@@ -24,12 +27,12 @@ export class RepeatedProbe<Result> {
     return now - (this.sentAt ?? now);
   }
 
-  /** The last `repeat` has been answered, or there was nothing to ask. */
+  /** Whether the last `repeat` has been answered, or had nothing to probe. */
   get isRepeated(): boolean {
     return this.repeats === null;
   }
 
-  /** Asks as soon as no answer is outstanding. An answer to an earlier question does not count. */
+  /** Probes again as soon as no answer is outstanding. The answer to an earlier probe does not count. */
   repeat(): void {
     this.repeats = 'due';
   }

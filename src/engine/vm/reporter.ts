@@ -1,4 +1,7 @@
-/** Sends this replica's report to the other members: at intervals, and at once when something changes that they act on. */
+/**
+ * Sends this replica's report to the other members: at intervals, and at once after a change that they act
+ * on.
+ */
 import type { Milliseconds } from '../../consensus/types.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import { encodeGuestReport } from '../../wire/engine-mail.js';
@@ -17,7 +20,7 @@ export interface ReporterPorts extends Pick<EnginePorts, 'speaks'> {
   now(): Milliseconds;
   stopped(): boolean;
   host(): Pick<GuestReport, 'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor' | 'departing'>;
-  /** The newest view-start that has come through the log. */
+  /** The op of the newest view-start entry that the log has delivered. */
   viewStartOp(): Op;
 }
 
@@ -47,7 +50,10 @@ export class Reporter {
     this.send(roster.report(roster.holders.asOf(commitOp), framesHeard));
   }
 
-  /** Only a later entry can give a guest to this replica's next process, and this one votes no more. */
+  /**
+   * Sends the last report, at a stop. It is valid as of the commit op, because only a later entry can give
+   * this replica's next process a guest. `recovering` is set, because this process no longer votes.
+   */
   reportStop(): void {
     const { commitOp, framesHeard } = this.ports.plane.progress();
     this.send({ ...this.ports.roster.report(commitOp, framesHeard), recovering: true });

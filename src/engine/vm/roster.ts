@@ -1,4 +1,7 @@
-/** Gathers what this replica knows of every member, itself included, and has src/guest rank them. It decides nothing. */
+/**
+ * Gathers what this replica knows about every member, itself included, and has src/guest rank them. The
+ * roster itself decides nothing.
+ */
 import type { CoreStatus } from '../../consensus/core.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { diskOrigin } from '../../guest/disk-origin.js';
@@ -38,7 +41,7 @@ export interface Survey {
   readonly members: readonly RankedMember[];
   readonly own: RankedMember;
   readonly others: readonly RankedMember[];
-  /** These two are binding only on a primary whose first entry is committed. */
+  /** `origin` and `succession` are authoritative only on a primary whose first entry is committed. */
   readonly origin: DiskOrigin | null;
   readonly succession: Succession;
 }
@@ -48,7 +51,10 @@ export class Roster {
   readonly inSync: InSyncSet;
   readonly bootable: BootableSets;
   readonly unlogged = new UnloggedInput();
-  /** When each member last had a report that counts, and since when this process has been part of a majority without a pause. */
+  /**
+   * `countedAt`: when each member last had a valid report.
+   * `watch`: since when this process has been part of a majority without a stall, and when it last checked.
+   */
   private readonly countedAt = new Map<NodeId, Milliseconds>();
   private watch: { since: Milliseconds; at: Milliseconds };
   private readonly options: EngineOptions;
@@ -57,7 +63,7 @@ export class Roster {
   constructor(options: EngineOptions, ports: RosterPorts) {
     this.options = options;
     this.ports = ports;
-    // Also for the ids that members may get later.
+    // Include the ids that members added later may get.
     const others = [...Array(bounds.nodesMax).keys()].filter((member) => member !== options.core.self);
     this.holders = new Holders(others, options.tail.last.op);
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
@@ -67,7 +73,10 @@ export class Roster {
     this.retainBootableEntry();
   }
 
-  /** The log goes on behind `agreeOp`, or begins anew behind it. */
+  /**
+   * Called when this replica follows a new primary. The log continues after `agreeOp`. With `restarts`, the
+   * log is discarded and restarts there.
+   */
   follows(agreeOp: Op, anew: boolean): void {
     if (anew) this.inSync.passedOver(agreeOp);
     if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
@@ -76,7 +85,7 @@ export class Roster {
     this.retainBootableEntry();
   }
 
-  /** An entry has come through the log. `proposer`: who led its view; null: not known. */
+  /** Handles a committed entry. `proposer`: the primary of the entry's view; null: unknown. */
   told(entry: LoggedEntry, proposer: NodeId | null): void {
     const before = this.bootable.neededOp;
     this.holders.told(entry, proposer);
@@ -90,13 +99,16 @@ export class Roster {
     this.ports.disks?.onReport(report);
   }
 
-  /** Its link works in both directions. */
+  /** Whether the link to the peer works in both directions. */
   isHeard(peer: NodeId): boolean {
     const { reaches } = this.ports.peers.report(peer);
     return this.receivesFrom(peer) && (reaches === null || hasMember(reaches, this.options.core.self));
   }
 
-  /** An open connection proves nothing: a host that loses power does not close it. */
+  /**
+   * Whether the peer has shown activity recently. An open connection proves nothing: a host that loses power
+   * does not close it.
+   */
   receivesFrom(peer: NodeId): boolean {
     return this.ports.peers.isHeard(
       peer,
@@ -104,7 +116,10 @@ export class Roster {
     );
   }
 
-  /** This replica still receives from a majority, so a member's silence is not a fault of the link here. */
+  /**
+   * Whether this replica still receives from a majority. If so, a member's silence is not due to the local
+   * link.
+   */
   receivesFromMajority(): boolean {
     const since = this.ports.now() - (bounds.silentReports / 2) * this.options.reportIntervalMs;
     return this.isMajority((peer) => this.ports.peers.isHeard(peer, since));
@@ -144,7 +159,8 @@ export class Roster {
     const consensus = this.ports.consensus();
     const now = this.ports.now();
     const { rebootWaitMs } = this.options.boot;
-    // When a network returns, its ports do so seconds apart.
+    // Restart the wait for absent members while this replica is cut off or stalled: when a network recovers,
+    // its ports come up seconds apart.
     const isCutOff = !this.isMajority((peer) => this.isHeard(peer));
     if (isCutOff || now - this.watch.at > rebootWaitMs / 2) this.watch.since = now;
     this.watch.at = now;
@@ -152,7 +168,7 @@ export class Roster {
       if (node === self) return this.report(0, 0, consensus);
       return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
     };
-    // Nothing relies on a learner, so only the learner itself surveys it.
+    // Nothing relies on a learner, so a learner appears only in its own survey.
     const members = (voters.includes(self) ? voters : [...voters, self]).map((node): RankedMember => {
       const report = reportOf(node);
       if (report !== null) this.countedAt.set(node, now);
@@ -181,7 +197,7 @@ export class Roster {
     };
   }
 
-  /** The guest here becomes a checkpoint of `source`, the primary of `view`. */
+  /** Called when the local guest loads a checkpoint from `source`, the primary of `view`. */
   loads(view: View, source: NodeId | null): void {
     const report = source === null ? undefined : this.ports.peers.reports.get(source);
     if (report?.bypassesLog === false) this.unlogged.loads(view, this.inSync.current?.view ?? null);
@@ -198,12 +214,12 @@ export class Roster {
   }
 }
 
-/** Other members that could take over at once. */
+/** Returns the other members that are eligible for an immediate failover. */
 export function successors({ others }: Survey): RankedMember[] {
   return others.filter(({ rank }) => rank === 'eligible');
 }
 
-/** The guest here is the VM, if this replica leads. */
+/** Whether the local guest is the VM, provided that this replica leads. */
 export function isHere({ succession, own }: Survey): boolean {
   return succession.type === 'guest' && succession.node === own.node;
 }

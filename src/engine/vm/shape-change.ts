@@ -1,11 +1,14 @@
-/** Commits changes of the VM's shape on a primary. The rules are in src/guest/shape.ts. */
+/**
+ * Commits changes of the VM's shape (memory, vCPUs, disks and NICs) on a primary. The rules are in
+ * src/guest/shape.ts.
+ */
 import { orderBeforeBoot, orderOf, pendingShape } from '../../guest/shape.js';
 import type { OrderBody, Shape, ShapeOrder } from '../../guest/shape.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 
 export class ShapeChange {
-  /** What this process runs with; null: the VM has no virtual hardware. */
+  /** The shape that this process runs with; null: the VM has no virtual hardware. */
   private readonly own: Shape | null;
   private readonly record: Pick<SharedRecord, 'current' | 'commit' | 'isStoredByMajority'>;
   private orders = 0;
@@ -26,18 +29,21 @@ export class ShapeChange {
     return this.own && pendingShape(this.order, this.own.id);
   }
 
-  /** The process is about to restart with another shape, and decides nothing more. */
+  /** Stops all further decisions, because this process is about to restart with another shape. */
   retire(): void {
     this.replaced = true;
   }
 
-  /** On the primary of `view`. `next` null: nothing is pending any more. */
+  /** Stages `next` for the next cold boot, on the primary of `view`. null cancels the pending change. */
   stage(next: Shape | null, view: View): Promise<ChangeOutcome> {
     if (this.own === null || this.replaced || this.applyingIn === view) return Promise.resolve('busy');
     return this.commit(orderOf(this.order, this.own, next), view);
   }
 
-  /** The primary of `view` would boot the VM now. Returns whether a change of the shape comes first. */
+  /**
+   * Called when the primary of `view` is about to boot the VM. Returns whether a shape change must come
+   * first.
+   */
   precedesBoot(view: View): boolean {
     const { own, order, record } = this;
     if (own === null) return false;

@@ -1,4 +1,7 @@
-/** The stream's commands that are answered, as promises. They are made from the guest's queue, one at a time. */
+/**
+ * Wraps the checkpoint stream's commands that have an answer in promises. They are called from the guest's
+ * queue, one at a time.
+ */
 import { assert } from '../../lib/assert.js';
 import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
@@ -11,19 +14,25 @@ export class StreamCalls {
     this.plane = plane;
   }
 
-  /** The guest here becomes the source of a stream, or passive. */
+  /** Called when the local guest becomes the source of a stream, or becomes passive. */
   begins(): void {
     this.used = true;
   }
 
-  /** For a guest that is paused or gone: the stream has stopped writing, and has reported what it wrote. */
+  /**
+   * For a guest that is paused or gone: waits until the stream has stopped writing, and has reported its
+   * writes.
+   */
   async quiesce(): Promise<void> {
     if (!this.used) return;
     this.used = false;
     await this.ask(() => this.plane.streamSettle(false));
   }
 
-  /** For a guest that is not passive: the stream goes on, and has reported the extents of every epoch so far. */
+  /**
+   * For a guest that is not passive: waits until the stream has reported the disk extents of every epoch so
+   * far. The stream continues.
+   */
   async flush(): Promise<void> {
     if (this.used) await this.ask(() => this.plane.streamSettle(false));
   }
@@ -36,12 +45,12 @@ export class StreamCalls {
     return this.ask(() => this.plane.streamActivate());
   }
 
-  /** Returns whether the memory is held. Otherwise there is no epoch. */
+  /** Holds the passive guest's memory at its newest epoch. Resolves to false if there is no epoch to hold. */
   async hold(patient: boolean): Promise<boolean> {
     return (await this.ask(() => this.plane.streamHold(patient))).at !== null;
   }
 
-  /** Returns whether the memory was held until now. */
+  /** Ends the hold. Resolves to whether the memory was held without interruption. */
   release(): Promise<boolean> {
     return this.ask(() => this.plane.streamRelease()).then(
       () => true,

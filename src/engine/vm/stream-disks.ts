@@ -1,6 +1,7 @@
 /**
- * Keeps the disk generations (src/guest/generations.ts) in step with the checkpoint stream. Every few seconds an epoch
- * is an anchor. The primary makes it a generation, and tells its number to the passive backups.
+ * Keeps the disk generations (src/guest/generations.ts) in step with the checkpoint stream. Every few seconds
+ * an epoch is an anchor. The primary starts a generation at the anchor, and sends its lineage to the passive
+ * backups.
  */
 import type { NodeId } from '../../consensus/types.js';
 import { hasMember } from '../../guest/in-sync.js';
@@ -18,7 +19,7 @@ export interface StreamDisksPorts extends Pick<EnginePorts, 'log'> {
   readonly keeper: Pick<GuestKeeper, 'summary' | 'runs' | 'has'>;
   readonly queue: Pick<GuestQueue, 'generations' | 'durable' | 'stream' | 'collected'>;
   readonly peers: Pick<Peers, 'connected'>;
-  /** Random, for a branch of generations. */
+  /** Returns a random id for a new branch of generations. */
   branchId(): number;
   stopped(): boolean;
 }
@@ -28,7 +29,10 @@ type Reached = Extract<StreamEvent, { type: 'epoch-anchor' }>;
 export class StreamDisks {
   private readonly ports: StreamDisksPorts;
   private collections = 0;
-  /** The mail and its epoch may arrive in either order. */
+  /**
+   * The last anchor epoch (`reached`) and the primary's last anchor message (`named`). Either may arrive
+   * first.
+   */
   private reached: (Reached & { readonly syncOp: number }) | null = null;
   private named: Anchor | null = null;
 
@@ -36,7 +40,7 @@ export class StreamDisks {
     this.ports = ports;
   }
 
-  /** Also while the replica stops: it seals its generations then. */
+  /** Must also be called while the replica stops, because the generations are sealed then. */
   onEvent(
     event: Exclude<StreamEvent, { type: 'epoch-continued' | 'epoch-devices-changed' | 'epoch-covers' }>,
   ): void {
@@ -69,7 +73,8 @@ export class StreamDisks {
       this.reached = { ...anchor, syncOp: keeper.summary.syncOp };
       return this.follow();
     }
-    // A collection may have reported writes from after the anchor already.
+    // Skip this anchor after a collection of the dirty log, which may have reported writes from after the
+    // anchor.
     const disturbed = queue.collected !== this.collections;
     this.collections = queue.collected;
     if (disturbed || !generations.extend(() => this.ports.branchId())) return;

@@ -1,4 +1,7 @@
-/** The primary's evidence that each voter stores new entries promptly (src/guest/vote-lag.ts). An idle log gets an entry for that. */
+/**
+ * Checks, on the primary, that each voter stores new entries promptly (src/guest/vote-lag.ts). An idle log
+ * gets a no-op entry as a probe.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { VoteLags } from '../../guest/vote-lag.js';
 import type { Voter } from '../../guest/vote-lag.js';
@@ -10,7 +13,9 @@ import type { LeadingFacts } from './boots.js';
 
 export interface VotersPorts extends Pick<EnginePorts, 'log'> {
   readonly plane: Pick<DataPlane, 'propose'>;
-  /** A leadership transfer waits for its target to have the whole log. */
+  /**
+   * Whether a leadership transfer is in progress. Its target needs the whole log, so no probe is appended.
+   */
   handsOver(): boolean;
 }
 
@@ -31,14 +36,14 @@ export class Voters {
     this.late = [];
   }
 
-  /** As `VoteLags.update`. */
+  /** Returns the voters that do not count, with their lag. See `VoteLags.update`. */
   lagsOf({ now, progress, survey }: LeadingFacts): ReadonlyMap<NodeId, Milliseconds> {
     const voters = survey.members.flatMap(({ node, report }): Voter[] => {
       const storedOp = node === survey.own.node ? progress.durableOp : progress.acked[node];
       if (storedOp == null || report === null) return [];
       return [{ node, storedOp, fsyncMs: report.fsyncMs }];
     });
-    // Entries whose fsync is deferred are nobody's debt yet.
+    // Entries whose fsync is deferred do not count as lag yet.
     const storedOp = Math.max(progress.commitOp, Math.min(progress.durableOp, progress.log.dueOp));
     return this.lags.update(now, storedOp, voters);
   }
@@ -55,7 +60,8 @@ export class Voters {
     if (lastOp !== this.lastEntry.op) this.lastEntry = { op: lastOp, at: now };
     const { idleEntryMs, voteLagMs } = this.options;
     const idleMs = now - this.lastEntry.at;
-    // A voter that has caught up counts again with its next entry, also while the VM is off.
+    // A voter that has caught up counts again only with its next entry. So probe soon, even while the VM is
+    // off.
     const awaitsEntry = this.late.some((node) => acked[node] === lastOp);
     const isDue = awaitsEntry ? idleMs >= voteLagMs / 10 : idleMs >= idleEntryMs && gate === 'open';
     if (!isDue || this.ports.handsOver()) return;
