@@ -30,7 +30,7 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
  * Election messages are sent as urgent: they must not wait behind bulk data, and duplicates or reordering do
  * no harm.
  */
-const ofElections: readonly Message['type'][] = ['pre-vote', 'pre-vote-reply', 'vote', 'vote-reply'];
+const electionMessages: readonly Message['type'][] = ['pre-vote', 'pre-vote-reply', 'vote', 'vote-reply'];
 
 export class Effects {
   private readonly ports: EffectsPorts;
@@ -134,16 +134,16 @@ export class Effects {
 
   private onStored(): void {
     const now = this.ports.clock.now();
-    const mail = [...this.deferred];
+    const messages = [...this.deferred];
     this.deferred.clear();
     this.write = null;
     this.ports.step({ type: 'persisted', now });
-    for (const [from, message] of mail) this.ports.step({ type: 'mail', now, from, message });
+    for (const [from, message] of messages) this.ports.step({ type: 'mail', now, from, message });
   }
 
   private send(to: NodeId, message: Message): void {
     const bytes = Uint8Array.of(mailTags.consensus, ...encodeMessage(message));
-    if (ofElections.includes(message.type)) this.ports.plane.sendUrgent(to, bytes);
+    if (electionMessages.includes(message.type)) this.ports.plane.sendUrgent(to, bytes);
     else this.ports.plane.sendMail(to, bytes);
   }
 }

@@ -39,7 +39,7 @@ import type { StoreJobPorts } from './store-job.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 /** Tags of periodic control messages, which do not need a prompt tick. */
-const routineMail: readonly unknown[] = [
+const routineTags: readonly unknown[] = [
   mailTags.engine,
   mailTags.placement,
   mailTags.anchor,
@@ -65,12 +65,12 @@ export class ReplicaEngine {
   private readonly connections: Connections;
   private readonly elections: ElectionWatch;
   private leadingView = 0;
-  private heardAt = -1;
+  private heartbeatAt = -1;
   /**
    * Whether the current batch of events has anything besides routine ones, such as reports that differ only
    * in their counters.
    */
-  private news = false;
+  private hasNews = false;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
   private leaving: { readonly until: number; readonly keepsGuest: boolean; resolve(): void } | null = null;
   private stopped = false;
@@ -98,7 +98,7 @@ export class ReplicaEngine {
       step,
       view,
       keepMembership: ports.keepMembership,
-      left: (member) => this.shutOut(member, 'MEMBER_REMOVED', 'it is no longer a member'),
+      left: (member) => this.exclude(member, 'MEMBER_REMOVED', 'it is no longer a member'),
     });
     const options = withLatencies(
       { ...given, core: this.membership.follow(given.core) },
@@ -237,7 +237,7 @@ export class ReplicaEngine {
 
   /** Called when another host has replaced the peer. The old host is disconnected and ignored. */
   onPeerReplaced(peer: NodeId): void {
-    this.shutOut(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
+    this.exclude(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
   }
 
   /** Called when a member is alive, but either side has refused the handshake. */
@@ -253,19 +253,19 @@ export class ReplicaEngine {
   onUrgent(from: NodeId, bytes: Uint8Array): void {
     if (this.stopped || !this.peers.connected.has(from)) return;
     if (bytes[0] === mailTags.beat) this.ports.plane.takeBeat(from, bytes);
-    else if (bytes[0] === mailTags.consensus) this.onConsensusMail(from, bytes, this.ports.clock.now());
+    else if (bytes[0] === mailTags.consensus) this.onConsensusMessage(from, bytes, this.ports.clock.now());
   }
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
-    this.news = false;
+    this.hasNews = false;
     for (const event of events) {
       const isReport = event.type === 'mail' && event.bytes[0] === mailTags.engine;
-      if (!isReport && event.type !== 'epoch-wrote' && event.type !== 'urgent') this.news = true;
+      if (!isReport && event.type !== 'epoch-wrote' && event.type !== 'urgent') this.hasNews = true;
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
     const idle = this.pace.isIdle(this.ports.clock.now(), { heldSince: null });
-    if (!this.stopped && (this.news || !idle)) this.vm.react();
+    if (!this.stopped && (this.hasNews || !idle)) this.vm.react();
   }
 
   /** Must be called `pace.restMs` after the previous tick. */
@@ -358,22 +358,22 @@ export class ReplicaEngine {
   /** Whether there is a primary, and all members are reachable and support stretched leases. */
   private maySleep(): boolean {
     const { self, members } = this.options.core;
-    const isWell = (peer: NodeId): boolean =>
+    const isHealthy = (peer: NodeId): boolean =>
       this.peers.isTrusted(peer) &&
       this.vm.roster.isHeard(peer) &&
       this.ports.speaks(peer) >= readinessProtocol;
-    return this.primary !== null && members.every((member) => member === self || isWell(member));
+    return this.primary !== null && members.every((member) => member === self || isHealthy(member));
   }
 
-  private shutOut(peer: NodeId, code: PeerTrouble['code'], why: string): void {
+  private exclude(peer: NodeId, code: PeerTrouble['code'], why: string): void {
     this.vm.roster.holders.giveUp(peer);
     this.connections.drop(peer, code, why);
   }
 
   private observe(progress: PlaneProgress, now: number): void {
     const { heard } = progress;
-    if (heard !== null && heard.at !== this.heardAt) {
-      this.heardAt = heard.at;
+    if (heard !== null && heard.at !== this.heartbeatAt) {
+      this.heartbeatAt = heard.at;
       this.detection.heard(heard.at, heard.stretch);
       this.takeovers.heard(heard.at);
       this.elections.heartbeat(heard.from, heard.at);
@@ -406,7 +406,7 @@ export class ReplicaEngine {
         return this.step({ ...event, now });
       case 'mail':
         if (!this.peers.isCurrent(event.from, event.generation)) return;
-        return this.onMail(event.from, event.bytes, now);
+        return this.onControlMessage(event.from, event.bytes, now);
       case 'control':
         if (event.kind === entryKinds.outputCheck) return this.vm.onEntry(event);
         this.ports.reader?.committed(event);
@@ -433,10 +433,10 @@ export class ReplicaEngine {
     }
   }
 
-  private onMail(from: NodeId, bytes: Uint8Array, now: number): void {
+  private onControlMessage(from: NodeId, bytes: Uint8Array, now: number): void {
     this.peers.mail(from, now);
-    if (!routineMail.includes(bytes[0])) this.pace.stir();
-    if (bytes[0] === mailTags.consensus) return this.onConsensusMail(from, bytes, now);
+    if (!routineTags.includes(bytes[0])) this.pace.stir();
+    if (bytes[0] === mailTags.consensus) return this.onConsensusMessage(from, bytes, now);
     if (this.vm.onMail(from, bytes, now)) return;
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
     if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
@@ -444,12 +444,12 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.verdict) return this.ports.verdictMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed mail', { from });
-    if (!saysTheSame(report, this.peers.reports.get(from))) this.news = true;
+    if (!saysTheSame(report, this.peers.reports.get(from))) this.hasNews = true;
     this.detection.onReport(report, this.core.status.view);
     this.vm.onReport(from, report);
   }
 
-  private onConsensusMail(from: NodeId, bytes: Uint8Array, now: number): void {
+  private onConsensusMessage(from: NodeId, bytes: Uint8Array, now: number): void {
     // The answer to a candidate depends on the last heartbeat, which may have arrived since the last tick.
     this.observe(this.ports.plane.progress(), now);
     const message = decodeMessage(bytes.subarray(1));

@@ -87,7 +87,7 @@ export class ReplicatedVm {
       parts: () => this.parts,
       viewStartOp: () => this.viewStartOp,
       entered: (phase) => this.onEntered(phase),
-      survey: () => void this.look(ports.plane.progress()),
+      survey: () => void this.surveyCluster(ports.plane.progress()),
       verdict: () => this.verdict(),
       verdictOf: (facts) => this.verdictOf(facts)!,
       resynced: (record) => {
@@ -324,7 +324,7 @@ export class ReplicatedVm {
   onPeerLost(peer: NodeId): void {
     this.forgetGuestOf(peer);
     this.parts.transfer.onPeerDown(peer);
-    this.look(this.ports.plane.progress());
+    this.surveyCluster(this.ports.plane.progress());
   }
 
   onEntry(event: Extract<PlaneEvent, { type: 'control' }>): void {
@@ -364,9 +364,9 @@ export class ReplicatedVm {
   /** Decides again without waiting for a tick. Called after data plane events and operators' commands. */
   react(): void {
     const progress = this.ports.plane.progress();
-    const { survey, speaks } = this.decide(progress);
+    const { survey, guestIsVm } = this.decide(progress);
     // Held output may depend on these events, and the next tick would release it late.
-    if (this.parts.roster.inSync.synchronised) this.updateBackups(progress, survey, speaks);
+    if (this.parts.roster.inSync.synchronised) this.updateBackups(progress, survey, guestIsVm);
   }
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
@@ -393,11 +393,11 @@ export class ReplicatedVm {
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
     if (this.options.canRunGuest) this.parts.lan.heard(this.options.core.self, progress.framesHeard, now);
-    const { survey, leading, speaks } = this.decide(progress);
-    this.updateBackups(progress, survey, speaks);
+    const { survey, leading, guestIsVm } = this.decide(progress);
+    this.updateBackups(progress, survey, guestIsVm);
     readiness.tick(now, progress, survey);
     lastSync?.tick(leading, leading !== null && this.parts.power.desired(leading.view) === 'running');
-    if (transfer.openingMs(now) > this.options.reportIntervalMs) this.cutOffSilent();
+    if (transfer.openingMs(now) > this.options.reportIntervalMs) this.dropSilentPeers();
     keeper.send({ type: 'tick', leads: leading !== null && isHere(survey) });
     disks?.refresh(
       now,
@@ -414,12 +414,12 @@ export class ReplicatedVm {
     this.parts.guard.tick(now, progress, survey);
     if (!transfer.active) keeper.retryResume();
     const targets = transfer.sessions.map(({ peer }) => peer);
-    const speaking = survey.others.filter(
+    const running = survey.others.filter(
       ({ node, report }) => report?.phase === 'running' && !targets.includes(node),
     );
     outputs.tick(
       keeper.runs,
-      speaking.map(({ node }) => node),
+      running.map(({ node }) => node),
     );
     const { primary } = this.ports.consensus();
     if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
@@ -436,9 +436,9 @@ export class ReplicatedVm {
     });
   }
 
-  private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
+  private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; guestIsVm: boolean } {
     const { boots, transfer, keeper } = this.parts;
-    const { survey, leading } = this.look(progress);
+    const { survey, leading } = this.surveyCluster(progress);
     if (leading === null) boots.reset();
     if (leading !== null) transfer.activate('this replica leads');
     else if (keeper.has('reserved')) transfer.activate('it is reserved');
@@ -446,15 +446,15 @@ export class ReplicatedVm {
     // Activation writes the guest's checkpoint to its disks. The health core then treats it like any other
     // guest whose disk has failed.
     else if (transfer.target.cannotFlush) transfer.activate('its disk has failed');
-    return { survey, leading, speaks: leading !== null && this.lead(leading) };
+    return { survey, leading, guestIsVm: leading !== null && this.lead(leading) };
   }
 
-  private updateBackups(progress: PlaneProgress, survey: Survey, speaks: boolean): void {
+  private updateBackups(progress: PlaneProgress, survey: Survey, guestIsVm: boolean): void {
     const { planned, roster, backups } = this.parts;
     const now = this.ports.now();
     const { view, primary } = this.ports.consensus();
-    const holdsBack = planned.tick(now, survey, speaks && roster.inSync.synchronised, backups.proposed);
-    const leads = speaks && !this.ports.handsOver();
+    const holdsBack = planned.tick(now, survey, guestIsVm && roster.inSync.synchronised, backups.proposed);
+    const leads = guestIsVm && !this.ports.handsOver();
     backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
   }
 
@@ -462,7 +462,7 @@ export class ReplicatedVm {
    * Drops the connections of silent peers, to free a lane. A lane stays occupied until the writes of its last
    * session complete, and writes to a dead host complete only when the connection is dropped.
    */
-  private cutOffSilent(): void {
+  private dropSilentPeers(): void {
     for (const peer of this.ports.peers.connected)
       if (!this.parts.roster.isHeard(peer))
         this.ports.cutOff(peer, 'it is silent, and may hold up a checkpoint');
@@ -500,7 +500,7 @@ export class ReplicatedVm {
   }
 
   /** Surveys the cluster, and keeps the health core informed. */
-  private look(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
+  private surveyCluster(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
     const { keeper, roster, transfer, readiness, lan, guard } = this.parts;
     // A guest that is serving clients has all state that they have seen, so it never becomes stale.
     if (progress.behind && progress.gate === 'closed') keeper.set('stale', true);
@@ -550,15 +550,15 @@ export class ReplicatedVm {
     // This primary's first in-sync entry makes other marked guests stale, so its own guest must be marked
     // first.
     const awaitsMark = keeper.runs && !caughtUp && keeper.mark?.view !== view;
-    const speaks = here && !awaitsMark && (disks?.isKnown(view) ?? true);
-    if (speaks && mayServe && this.gateView !== 0) {
+    const guestIsVm = here && !awaitsMark && (disks?.isKnown(view) ?? true);
+    if (guestIsVm && mayServe && this.gateView !== 0) {
       this.ports.plane.openGate(this.gateView);
       this.gateView = 0;
     }
-    if (speaks && progress.forced)
+    if (guestIsVm && progress.forced)
       disks?.served(view, Math.min(backups.sharedOp(progress), progress.durableOp));
-    power.decide(facts, speaks);
-    return speaks;
+    power.decide(facts, guestIsVm);
+    return guestIsVm;
   }
 
   private verdictOf(leading: LeadingFacts | null): Verdict<NodeId> | null {

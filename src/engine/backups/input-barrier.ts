@@ -31,9 +31,9 @@ interface Waiter {
   readonly resolve: (mayShow: boolean) => void;
 }
 
-interface Lack {
+interface Progress {
   /** The number of the last input that the backup has. */
-  passed: number;
+  received: number;
   resyncing: boolean;
 }
 
@@ -42,7 +42,7 @@ export class InputBarrier {
   private readonly ports: BarrierPorts;
   private requested = 0;
   private waiters: Waiter[] = [];
-  private readonly lacking = new Map<NodeId, Lack>();
+  private readonly lacking = new Map<NodeId, Progress>();
 
   constructor(self: NodeId, ports: BarrierPorts) {
     this.self = self;
@@ -61,7 +61,7 @@ export class InputBarrier {
     const number = ++this.requested;
     for (const { node, standing } of this.ports.verdict()?.members ?? []) {
       if (node === this.self || standing === 'witness' || this.lacking.has(node)) continue;
-      this.lacking.set(node, { passed: number - 1, resyncing: false });
+      this.lacking.set(node, { received: number - 1, resyncing: false });
     }
     this.ports.plane.streamCover(number);
     return new Promise((resolve) => this.waiters.push({ number, resolve }));
@@ -69,9 +69,9 @@ export class InputBarrier {
 
   /** Records that the backup holds an epoch that includes all console input up to the number `input`. */
   covered(peer: NodeId, input: number): void {
-    const lack = this.lacking.get(peer);
-    if (lack === undefined) return;
-    this.pass(peer, lack, input);
+    const progress = this.lacking.get(peer);
+    if (progress === undefined) return;
+    this.markReceived(peer, progress, input);
     this.tick();
   }
 
@@ -83,31 +83,31 @@ export class InputBarrier {
       return this.settle(Infinity, false);
     }
     const captured = this.ports.capturedFor();
-    let passed = Infinity;
+    let received = Infinity;
     for (const { node, standing } of verdict.members) {
-      const lack = this.lacking.get(node);
-      if (lack === undefined) continue;
+      const progress = this.lacking.get(node);
+      if (progress === undefined) continue;
       // A passive backup that is out of sync can return to the in-sync set without a session.
       const awaited = standing === 'in-sync' || (standing === 'out-of-sync' && !this.ports.isSpared(node));
-      if (awaited && !lack.resyncing && !this.ports.isFed(node)) this.resync(node, lack);
+      if (awaited && !progress.resyncing && !this.ports.isFed(node)) this.resync(node, progress);
       if (awaited || (standing === 'syncing' && captured.includes(node)))
-        passed = Math.min(passed, lack.passed);
+        received = Math.min(received, progress.received);
     }
-    this.settle(passed, true);
+    this.settle(received, true);
   }
 
-  private resync(peer: NodeId, lack: Lack): void {
+  private resync(peer: NodeId, progress: Progress): void {
     const { requested } = this;
-    lack.resyncing = true;
+    progress.resyncing = true;
     void this.ports.transfer.request(peer, 'console').then((record) => {
-      lack.resyncing = false;
-      if (record?.ok === true) this.pass(peer, lack, requested);
+      progress.resyncing = false;
+      if (record?.ok === true) this.markReceived(peer, progress, requested);
     });
   }
 
-  private pass(peer: NodeId, lack: Lack, input: number): void {
-    lack.passed = Math.max(lack.passed, input);
-    if (lack.passed === this.requested && this.lacking.get(peer) === lack) this.lacking.delete(peer);
+  private markReceived(peer: NodeId, progress: Progress, input: number): void {
+    progress.received = Math.max(progress.received, input);
+    if (progress.received === this.requested && this.lacking.get(peer) === progress) this.lacking.delete(peer);
   }
 
   private settle(until: number, mayShow: boolean): void {

@@ -61,8 +61,8 @@ export class OutputChecks {
   }
 
   /** `runs`: the local guest is running. `others`: the other members whose guests are running. */
-  tick(speaks: boolean, others: readonly NodeId[]): void {
-    this.step({ type: 'guests', members: speaks ? [this.self, ...others] : others });
+  tick(runs: boolean, others: readonly NodeId[]): void {
+    this.step({ type: 'guests', members: runs ? [this.self, ...others] : others });
     this.step({ type: 'tick', now: this.ports.clock.now() });
   }
 

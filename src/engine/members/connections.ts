@@ -111,21 +111,21 @@ export class Connections {
       const why = `the peer is up, but no message or entry got through for over ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }
-    for (const [peer, lives] of this.peers.settleDoubts(
+    for (const [peer, isAlive] of this.peers.settleDoubts(
       now,
       core.leaseMs,
       missedReports * reportIntervalMs,
     )) {
-      this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: !lives });
-      if (lives)
+      this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: !isAlive });
+      if (isAlive)
         this.ports.log('info', 'the peer is up: the fabric continues without the bootstrap connection', {
           peer,
         });
-      else this.silent(peer, now);
+      else this.onSilent(peer, now);
     }
   }
 
-  private silent(peer: NodeId, now: number): void {
+  private onSilent(peer: NodeId, now: number): void {
     const detail = 'the bootstrap connection closed, and the fabric is silent';
     this.peers.silence(peer, { code: 'FABRIC_DOWN', detail, at: now });
     this.ports.withoutGuest(peer);

@@ -43,7 +43,7 @@ export class Detection {
   private readonly options: AdaptiveLeaseOptions;
   private readonly ports: DetectionPorts;
   private readonly adaptiveLease: AdaptiveLease;
-  private heardAt: Milliseconds = -Infinity;
+  private heartbeatAt: Milliseconds = -Infinity;
   private electedView: View = 0;
   /** When this replica learnt of each unplanned election. */
   private readonly elections = new Map<View, Milliseconds>();
@@ -80,8 +80,8 @@ export class Detection {
    * before the consensus core learns of that heartbeat.
    */
   heard(at: Milliseconds | null, stretch: number): void {
-    if (at === null || at <= this.heardAt) return;
-    this.heardAt = at;
+    if (at === null || at <= this.heartbeatAt) return;
+    this.heartbeatAt = at;
     const before = this.adaptiveLease.stretch;
     // Unless a member has requested it, this stretch is due to light load, and a new primary does not inherit
     // it.

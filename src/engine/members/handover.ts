@@ -22,7 +22,7 @@ interface Waiter {
    * Set when the core has aborted the transfer. The target may still win, if it was already asked to
    * campaign.
    */
-  givenUp: { readonly result: Result; readonly at: Milliseconds } | null;
+  aborted: { readonly result: Result; readonly at: Milliseconds } | null;
 }
 
 export class Handover {
@@ -48,7 +48,7 @@ export class Handover {
       return Promise.resolve({ ok: false, to, reason, code: 'TRANSFER_REFUSED' });
     }
     return new Promise((resolve) => {
-      const waiter: Waiter = { resolve, begun: false, givenUp: null };
+      const waiter: Waiter = { resolve, begun: false, aborted: null };
       this.waiter = waiter;
       begin();
       waiter.begun = true;
@@ -60,14 +60,14 @@ export class Handover {
     const { waiter } = this;
     if (waiter === null) return;
     if (result.ok || !waiter.begun) this.end(result);
-    else waiter.givenUp = { result, at: now };
+    else waiter.aborted = { result, at: now };
   }
 
   /** Decides the outcome of an aborted transfer by who leads now. `primary` is null if none is known. */
   tick(now: Milliseconds, view: View, primary: NodeId | null): void {
-    const givenUp = this.waiter?.givenUp ?? null;
-    if (givenUp === null) return;
-    const { result, at } = givenUp;
+    const aborted = this.waiter?.aborted ?? null;
+    if (aborted === null) return;
+    const { result, at } = aborted;
     if (primary !== null && primary === result.to)
       this.end({ ok: true, to: primary, reason: `replica ${primary} leads view ${view}` });
     else if (primary !== null || now >= at + this.outcomeWaitMs) this.end(result);

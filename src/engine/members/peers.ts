@@ -40,23 +40,23 @@ export class Peers {
   /**
    * When each peer's last control message arrived (`messageAt`), and its last other activity (`activityAt`).
    */
-  private readonly mailAt = new Map<NodeId, Milliseconds>();
-  private readonly lifeAt = new Map<NodeId, Milliseconds>();
+  private readonly messageAt = new Map<NodeId, Milliseconds>();
+  private readonly activityAt = new Map<NodeId, Milliseconds>();
   /** When each backup's log last grew, or last had all committed entries. */
-  private readonly levelAt = new Map<NodeId, Milliseconds>();
+  private readonly caughtUpAt = new Map<NodeId, Milliseconds>();
   private readonly ackedOp = new Map<NodeId, Op | null>();
   private watchedAt: Milliseconds = 0;
   private readonly links = new Map<NodeId, PeerLinkState>();
-  private readonly doubts = new Map<NodeId, Doubt>();
+  private readonly suspicions = new Map<NodeId, Doubt>();
   private settledAt: Milliseconds = 0;
   /** When each peer last reported a running guest. */
   readonly wholeAt = new Map<NodeId, Milliseconds>();
 
   up(peer: NodeId, now: Milliseconds): void {
-    this.doubts.delete(peer);
-    this.mailAt.set(peer, now);
-    this.lifeAt.set(peer, now);
-    this.levelAt.set(peer, now);
+    this.suspicions.delete(peer);
+    this.messageAt.set(peer, now);
+    this.activityAt.set(peer, now);
+    this.caughtUpAt.set(peer, now);
     this.generations.set(peer, (this.generations.get(peer) ?? 0) + 1);
     // The peer may be a new process, so its last report is void.
     this.reports.delete(peer);
@@ -65,11 +65,11 @@ export class Peers {
 
   down(peer: NodeId, trouble: PeerTrouble): void {
     // The failure of a peer that was found silent has been recorded already.
-    const news = this.reaches(peer);
+    const wasReachable = this.reaches(peer);
     this.connected.delete(peer);
-    if (news) this.note(peer, trouble, true);
+    if (wasReachable) this.note(peer, trouble, true);
     this.reports.delete(peer);
-    this.doubts.delete(peer);
+    this.suspicions.delete(peer);
   }
 
   /** Records that the peer is silent although still connected. Its last report is void. */
@@ -80,17 +80,17 @@ export class Peers {
 
   /** Whether the peer is connected, and has not been found silent. */
   reaches(peer: NodeId): boolean {
-    return this.connected.has(peer) && this.doubts.get(peer)?.lives !== false;
+    return this.connected.has(peer) && this.suspicions.get(peer)?.lives !== false;
   }
 
   /** Whether the peer is connected, and not suspected. */
   isTrusted(peer: NodeId): boolean {
-    return this.connected.has(peer) && !this.doubts.has(peer);
+    return this.connected.has(peer) && !this.suspicions.has(peer);
   }
 
   /** Whether the peer is reachable, and has shown activity after `since`. */
   isHeard(peer: NodeId, since: Milliseconds): boolean {
-    return this.reaches(peer) && Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0) > since;
+    return this.reaches(peer) && Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0) > since;
   }
 
   /**
@@ -98,9 +98,9 @@ export class Peers {
    * which may be far apart.
    */
   noteLife({ heard, wordsAt }: LinkProgress): void {
-    if (heard !== null) this.lifeAt.set(heard.from, Math.max(heard.at, this.lifeAt.get(heard.from) ?? 0));
+    if (heard !== null) this.activityAt.set(heard.from, Math.max(heard.at, this.activityAt.get(heard.from) ?? 0));
     for (const peer of this.connected)
-      this.lifeAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.lifeAt.get(peer) ?? 0));
+      this.activityAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.activityAt.get(peer) ?? 0));
   }
 
   /**
@@ -108,7 +108,7 @@ export class Peers {
    * is not connected.
    */
   doubt(peer: NodeId, now: Milliseconds): boolean {
-    if (this.connected.has(peer)) this.doubts.set(peer, { since: now, lives: null });
+    if (this.connected.has(peer)) this.suspicions.set(peer, { since: now, lives: null });
     return this.connected.has(peer);
   }
 
@@ -117,7 +117,7 @@ export class Peers {
    * whether the peer was suspected.
    */
   trust(peer: NodeId): boolean {
-    return this.doubts.delete(peer);
+    return this.suspicions.delete(peer);
   }
 
   /**
@@ -129,15 +129,15 @@ export class Peers {
   settleDoubts(now: Milliseconds, proofMs: Milliseconds, silenceMs: Milliseconds): [NodeId, boolean][] {
     const settled: [NodeId, boolean][] = [];
     // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
-    const stood = now - this.settledAt > silenceMs / 4;
+    const stalled = now - this.settledAt > silenceMs / 4;
     this.settledAt = now;
-    for (const [peer, doubt] of this.doubts) {
-      if (stood) doubt.since = now;
-      const heardAt = Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0);
-      const silent = now - Math.max(heardAt, doubt.since) > silenceMs;
-      const heard = heardAt > doubt.since + proofMs;
-      if ((!silent && !heard) || doubt.lives === !silent) continue;
-      doubt.lives = !silent;
+    for (const [peer, suspicion] of this.suspicions) {
+      if (stalled) suspicion.since = now;
+      const activeAt = Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0);
+      const silent = now - Math.max(activeAt, suspicion.since) > silenceMs;
+      const active = activeAt > suspicion.since + proofMs;
+      if ((!silent && !active) || suspicion.lives === !silent) continue;
+      suspicion.lives = !silent;
       settled.push([peer, !silent]);
     }
     return settled;
@@ -146,7 +146,7 @@ export class Peers {
   /** Returns the connected members that are not suspected, and have shown activity within the last `ms`. */
   lively(now: Milliseconds, ms: Milliseconds): NodeId[] {
     const isLively = (peer: NodeId): boolean =>
-      !this.doubts.has(peer) && now - (this.lifeAt.get(peer) ?? -Infinity) < ms;
+      !this.suspicions.has(peer) && now - (this.activityAt.get(peer) ?? -Infinity) < ms;
     return [...this.connected].filter(isLively);
   }
 
@@ -163,7 +163,7 @@ export class Peers {
   }
 
   mail(peer: NodeId, now: Milliseconds): void {
-    this.mailAt.set(peer, now);
+    this.messageAt.set(peer, now);
   }
 
   /**
@@ -171,7 +171,7 @@ export class Peers {
    * messages at short intervals.
    */
   heardAt(peer: NodeId): Milliseconds | null {
-    return this.mailAt.get(peer) ?? null;
+    return this.messageAt.get(peer) ?? null;
   }
 
   /**
@@ -188,22 +188,22 @@ export class Peers {
     for (const peer of this.connected) {
       const op = acked[peer] ?? null;
       const moved = op !== this.ackedOp.get(peer);
-      if (op !== null && moved) this.lifeAt.set(peer, now);
-      if (op === null || op >= commitOp || moved) this.levelAt.set(peer, now);
+      if (op !== null && moved) this.activityAt.set(peer, now);
+      if (op === null || op >= commitOp || moved) this.caughtUpAt.set(peer, now);
       this.ackedOp.set(peer, op);
       // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
       if (now - this.watchedAt > silenceMs / 4) {
-        this.mailAt.set(peer, now);
-        this.levelAt.set(peer, now);
+        this.messageAt.set(peer, now);
+        this.caughtUpAt.set(peer, now);
       }
     }
     this.watchedAt = now;
     return [...this.connected].filter(
       (peer) =>
-        (this.lifeAt.get(peer) ?? 0) - (this.mailAt.get(peer) ?? 0) > silenceMs ||
+        (this.activityAt.get(peer) ?? 0) - (this.messageAt.get(peer) ?? 0) > silenceMs ||
         // The peer's messages show that it is alive. A paused peer sends none, and so meets neither
         // condition.
-        (this.mailAt.get(peer) ?? 0) - (this.levelAt.get(peer) ?? 0) > ackMs,
+        (this.messageAt.get(peer) ?? 0) - (this.caughtUpAt.get(peer) ?? 0) > ackMs,
     );
   }
 

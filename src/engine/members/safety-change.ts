@@ -47,12 +47,12 @@ export class SafetyChange {
   private readonly core: EngineOptions['core'];
   private readonly ports: SafetyPorts;
   /** The state that each peer has reported over its current connection. */
-  private readonly told = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
+  private readonly peerStates = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
   /**
    * How often each peer that has not reported yet was polled. Its first report may have been dropped, because
    * it arrived before this replica knew of the connection.
    */
-  private readonly asked = new Map<NodeId, number>();
+  private readonly polls = new Map<NodeId, number>();
   private readonly job: StoreJob;
   /**
    * The newest committed state. It becomes `state` once it is stored, and until then the change waits for
@@ -63,7 +63,7 @@ export class SafetyChange {
    * The new settings require the log on disk, but entries acknowledged earlier are not fsynced yet. Until
    * they are, this member does not report `state` to its peers.
    */
-  private isForcing = false;
+  private awaitsFsync = false;
   private since: Milliseconds;
   private nextAt: Milliseconds = 0;
 
@@ -92,7 +92,7 @@ export class SafetyChange {
     const version = versionFor(from, to);
     const missing = this.others.filter(
       (member) =>
-        !this.ports.peers.reaches(member) || !this.told.has(member) || this.ports.speaks(member) < version,
+        !this.ports.peers.reaches(member) || !this.peerStates.has(member) || this.ports.speaks(member) < version,
     );
     if (missing.length === 0 && !sameSafety(from, to))
       this.propose({ step: 'announce', count: count + 1, from, to });
@@ -106,53 +106,53 @@ export class SafetyChange {
 
   onMail(from: NodeId, bytes: Uint8Array): void {
     const value = unpacked(bytes.subarray(1));
-    const [view, heard, ...numbers] = Array.isArray(value) ? (value as unknown[]) : [];
+    const [view, knowsOurState, ...numbers] = Array.isArray(value) ? (value as unknown[]) : [];
     const theirs = decodeSafetyState(numbers, this.state.inForce.durability);
     if (theirs === null || !Number.isSafeInteger(view))
       return this.ports.log('warn', 'malformed mail', { from });
-    this.told.set(from, { state: theirs, view: view as View });
+    this.peerStates.set(from, { state: theirs, view: view as View });
     // Accept a newer state from a peer: the local log may have restarted after the entries that led to it.
     if (isNewer(theirs, this.known)) this.learn(theirs);
-    else if (heard !== true || isNewer(this.state, theirs)) this.tell(from);
+    else if (knowsOurState !== true || isNewer(this.state, theirs)) this.sendState(from);
   }
 
   onPeerUp(peer: NodeId): void {
-    this.told.delete(peer);
-    this.asked.delete(peer);
-    this.tell(peer);
+    this.peerStates.delete(peer);
+    this.polls.delete(peer);
+    this.sendState(peer);
   }
 
   /** Whether no change is pending, and all other members have reported the same settings. */
   get isShared(): boolean {
     const { count, next } = this.state;
     return this.others.every((member) => {
-      const said = this.told.get(member)?.state;
-      return next === null && said?.count === count && said.next === null;
+      const reported = this.peerStates.get(member)?.state;
+      return next === null && reported?.count === count && reported.next === null;
     });
   }
 
   /** `leads`: the view that this replica leads; null: none. `fsynced`: see `PlaneProgress.forced`. */
-  tick(now: Milliseconds, leads: View | null, forced: boolean): void {
+  tick(now: Milliseconds, leads: View | null, fsynced: boolean): void {
     const { count, next } = this.state;
     // Messages may be lost, so the state is broadcast for a while after a change has ended.
     const isOver = next === null && now > this.since + bounds.safetyToldMs;
     if (now < this.nextAt) return;
     this.nextAt = now + bounds.safetyRetryMs;
     this.learn(this.known);
-    if (this.isForcing && forced) this.logIsForced();
-    if (count === 0 || isOver) return this.askSilent();
-    this.tellAll();
+    if (this.awaitsFsync && fsynced) this.recordLogFsynced();
+    if (count === 0 || isOver) return this.pollSilentPeers();
+    this.broadcastState();
     if (next === null || leads === null) return;
     // Only reports from this view count. A member in a later view may have voted under the old timeouts, and
     // one in an earlier view may still be leading that view.
     const all = this.others.every((member) => {
-      const said = this.told.get(member);
-      if (said?.state.count !== count || said.view !== leads) return false;
+      const reported = this.peerStates.get(member);
+      if (reported?.state.count !== count || reported.view !== leads) return false;
       // Compare the settings too. A member that restarts does not replay its log, so it can miss an
       // announcement and accept another with the same count.
-      return said.state.next !== null && sameSafety(said.state.next, next);
+      return reported.state.next !== null && sameSafety(reported.state.next, next);
     });
-    if (all && !this.isForcing) this.propose({ step: 'adopt', count });
+    if (all && !this.awaitsFsync) this.propose({ step: 'adopt', count });
     else if (now > this.since + changeTimeoutMs(bounds.safetyChangeMs, this.ports.latency))
       this.propose({ step: 'keep', count });
   }
@@ -163,12 +163,12 @@ export class SafetyChange {
   }
 
   /** Polls the peers that have not reported. Attempts are limited, because an older release never answers. */
-  private askSilent(): void {
+  private pollSilentPeers(): void {
     for (const peer of this.ports.peers.connected) {
-      const times = this.asked.get(peer) ?? 0;
-      if (this.told.has(peer) || times >= bounds.safetyAsks) continue;
-      this.asked.set(peer, times + 1);
-      this.tell(peer);
+      const times = this.polls.get(peer) ?? 0;
+      if (this.peerStates.has(peer) || times >= bounds.safetyAsks) continue;
+      this.polls.set(peer, times + 1);
+      this.sendState(peer);
     }
   }
 
@@ -177,49 +177,49 @@ export class SafetyChange {
     if (state !== this.state)
       this.job.attempt(
         () => this.ports.keepSafety(state),
-        () => this.become(state),
+        () => this.apply(state),
       );
   }
 
-  private become(state: SafetyState): void {
+  private apply(state: SafetyState): void {
     const { next, inForce } = state;
     this.ports.log('info', next === null ? 'safety settings are in force' : 'safety settings are to change', {
       ...(next ?? inForce),
     });
-    const forced = forces(this.state);
+    const requiredFsync = forces(this.state);
     this.state = state;
     const now = this.ports.clock.now();
     const { heartbeatMs, leaseMs } = ledBy(state);
     this.ports.plane.setTimes(heartbeatMs, leaseMs);
-    if (forces(state) !== forced) {
-      this.ports.plane.setForce(!forced);
-      this.isForcing = !forced;
+    if (forces(state) !== requiredFsync) {
+      this.ports.plane.setForce(!requiredFsync);
+      this.awaitsFsync = !requiredFsync;
     }
     this.ports.retimed();
     this.since = now;
     this.nextAt = 0;
     // The data plane runs commands in order, so it has applied the settings before it sends these messages.
-    this.tellAll();
+    this.broadcastState();
   }
 
-  private logIsForced(): void {
+  private recordLogFsynced(): void {
     this.job.attempt(
       () => this.ports.logIsForced(),
       () => {
-        this.isForcing = false;
+        this.awaitsFsync = false;
         // Restart the broadcast period: the other members may have stopped polling.
         this.since = this.ports.clock.now();
       },
     );
   }
 
-  private tellAll(): void {
-    for (const peer of this.ports.peers.connected) this.tell(peer);
+  private broadcastState(): void {
+    for (const peer of this.ports.peers.connected) this.sendState(peer);
   }
 
-  private tell(peer: NodeId): void {
-    if (this.isForcing) return;
-    const body = pack([this.ports.view(), this.told.has(peer), ...encodeSafetyState(this.state)]);
+  private sendState(peer: NodeId): void {
+    if (this.awaitsFsync) return;
+    const body = pack([this.ports.view(), this.peerStates.has(peer), ...encodeSafetyState(this.state)]);
     this.ports.plane.sendMail(peer, Uint8Array.of(mailTags.safety, ...body));
   }
 

@@ -54,7 +54,7 @@ export class SharedMembership {
     this.ports = ports;
     this.job = new StoreJob('CHANGE_REFUSED: the membership cannot be stored', ports);
     this.intervalMs = reportIntervalMs;
-    if (hasChanged(this.current)) this.tellPlane();
+    if (hasChanged(this.current)) this.updatePlane();
   }
 
   /**
@@ -83,14 +83,14 @@ export class SharedMembership {
     const [view, wantsAnswer, membership] = Array.isArray(value) ? (value as unknown[]) : [];
     if (!areCounts([view]) || !isMembership(membership))
       return this.ports.log('warn', 'malformed mail', { from });
-    this.note(from, { membership, view: Number(view) });
+    this.recordPeer(from, { membership, view: Number(view) });
     this.learn(membership);
-    if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.tell(from, false);
+    if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.sendMembership(from, false);
   }
 
   /** The handshake admits a peer only if it has the same version of the membership. */
   onPeerUp(peer: NodeId): void {
-    this.note(peer, { membership: this.current, view: 0 });
+    this.recordPeer(peer, { membership: this.current, view: 0 });
   }
 
   /** Stores and adopts `next`, which must be committed, unless it is outdated. */
@@ -110,7 +110,7 @@ export class SharedMembership {
       () => this.ports.keepMembership(next),
       () => {
         this.pending = null;
-        this.become(next, view);
+        this.apply(next, view);
       },
     );
   }
@@ -135,7 +135,7 @@ export class SharedMembership {
     for (const peer of this.ports.peers.connected) {
       const { membership = firstVersion, view = 0 } = this.stored.get(peer) ?? {};
       const unconfirmed = leads === this.current.view && view !== leads;
-      if (compareVersions(membership, this.current) < 0 || unconfirmed) this.tell(peer, true);
+      if (compareVersions(membership, this.current) < 0 || unconfirmed) this.sendMembership(peer, true);
     }
   }
 
@@ -146,13 +146,13 @@ export class SharedMembership {
       () => this.ports.keepMembership(pending.next),
       () => {
         if (this.pending === pending) this.pending = null;
-        this.become(pending.next, pending.view);
+        this.apply(pending.next, pending.view);
         this.store();
       },
     );
   }
 
-  private become(next: Membership, view: View): void {
+  private apply(next: Membership, view: View): void {
     const before = this.current;
     this.current = next;
     this.seats = seatsOf(next);
@@ -171,23 +171,23 @@ export class SharedMembership {
       view,
       recovered: next.recoveries > before.recoveries,
     });
-    this.tellPlane();
-    for (const [peer, stored] of this.stored) this.note(peer, stored);
-    for (const peer of this.ports.peers.connected) this.tell(peer, false);
+    this.updatePlane();
+    for (const [peer, stored] of this.stored) this.recordPeer(peer, stored);
+    for (const peer of this.ports.peers.connected) this.sendMembership(peer, false);
   }
 
-  private note(node: NodeId, stored: Stored): void {
+  private recordPeer(node: NodeId, stored: Stored): void {
     this.stored.set(node, stored);
     if (!hasChanged(this.current)) return;
     const outdated = compareVersions(stored.membership, this.current) < 0;
     this.ports.step({ type: 'peer-membership', now: this.ports.clock.now(), node, outdated });
   }
 
-  private tellPlane(): void {
+  private updatePlane(): void {
     this.ports.plane.setMembers(this.current.members.at(-1)!.id + 1, maskOf(this.seats.members));
   }
 
-  private tell(peer: NodeId, wantsAnswer: boolean): void {
+  private sendMembership(peer: NodeId, wantsAnswer: boolean): void {
     const body = pack([this.ports.view(), wantsAnswer, this.current]);
     this.ports.plane.sendMail(peer, Uint8Array.of(mailTags.membership, ...body));
   }

@@ -53,7 +53,7 @@ export class SharedRecord {
   private known: ClusterRecord;
   private stored: ClusterRecord;
   /** The record that each peer has stored, as reported over its current connection. */
-  private readonly told = new Map<NodeId, ClusterRecord>();
+  private readonly peerRecords = new Map<NodeId, ClusterRecord>();
   private readonly job: StoreJob;
   private change: Change | null = null;
   private nextAt: Milliseconds = 0;
@@ -71,9 +71,9 @@ export class SharedRecord {
 
   get isOnMajority(): boolean {
     const { members, self } = this.options.core;
-    const copyOf = (node: NodeId): ClusterRecord =>
-      node === self ? this.stored : (this.told.get(node) ?? emptyRecord);
-    return members.filter((node) => covers(copyOf(node), this.known)).length >= majorityOf(members.length);
+    const recordOf = (node: NodeId): ClusterRecord =>
+      node === self ? this.stored : (this.peerRecords.get(node) ?? emptyRecord);
+    return members.filter((node) => covers(recordOf(node), this.known)).length >= majorityOf(members.length);
   }
 
   /** Commits a change. Called on the primary of `view`. Only one change runs at a time. */
@@ -119,14 +119,14 @@ export class SharedRecord {
   onMail(from: NodeId, bytes: Uint8Array): void {
     const record = unpacked(bytes.subarray(2));
     if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed mail', { from });
-    this.told.set(from, record);
+    this.peerRecords.set(from, record);
     this.learn(record);
-    if (bytes[1] === 1) this.tell(from, false);
+    if (bytes[1] === 1) this.sendRecord(from, false);
   }
 
   onPeerUp(peer: NodeId): void {
-    this.told.delete(peer);
-    if (this.lags(peer)) this.tell(peer, true);
+    this.peerRecords.delete(peer);
+    if (this.lags(peer)) this.sendRecord(peer, true);
   }
 
   /** `leads`: the view that this replica leads; null: none. */
@@ -140,7 +140,7 @@ export class SharedRecord {
     if (now < this.nextAt) return;
     this.nextAt = now + this.options.reportIntervalMs;
     if (this.change !== null && !covers(this.known, this.change.part)) this.propose(this.change.part);
-    this.spread();
+    this.storeAndSend();
   }
 
   /**
@@ -163,30 +163,30 @@ export class SharedRecord {
   private learn(part: ClusterRecord): void {
     if (covers(this.known, part)) return;
     this.known = mergeRecords(this.known, part);
-    this.spread();
+    this.storeAndSend();
   }
 
-  private spread(): void {
+  private storeAndSend(): void {
     const { known } = this;
     if (known !== this.stored)
       this.job.attempt(
         () => this.ports.keepRecord(known),
         () => {
           this.stored = known;
-          for (const peer of this.told.keys()) if (!this.lags(peer)) this.tell(peer, false);
-          this.spread();
+          for (const peer of this.peerRecords.keys()) if (!this.lags(peer)) this.sendRecord(peer, false);
+          this.storeAndSend();
         },
       );
-    for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.tell(peer, true);
+    for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.sendRecord(peer, true);
   }
 
   private lags(peer: NodeId): boolean {
     return (
-      this.ports.speaks(peer) >= verdictProtocol && !covers(this.told.get(peer) ?? emptyRecord, this.stored)
+      this.ports.speaks(peer) >= verdictProtocol && !covers(this.peerRecords.get(peer) ?? emptyRecord, this.stored)
     );
   }
 
-  private tell(peer: NodeId, wantsAnswer: boolean): void {
+  private sendRecord(peer: NodeId, wantsAnswer: boolean): void {
     this.ports.plane.sendMail(
       peer,
       Uint8Array.of(mailTags.record, Number(wantsAnswer), ...pack(this.stored)),
@@ -200,7 +200,7 @@ export class SharedRecord {
   private isShared({ part, vouched }: Pick<Change, 'part' | 'vouched'>): boolean {
     const { members, self } = this.options.core;
     const has = (node: NodeId): boolean =>
-      node === self || vouched.includes(node) || covers(this.told.get(node) ?? emptyRecord, part);
+      node === self || vouched.includes(node) || covers(this.peerRecords.get(node) ?? emptyRecord, part);
     const counted = members.filter((node) => has(node) && !part.hosts.some((host) => host.node === node));
     return covers(this.stored, part) && counted.length >= majorityOf(members.length);
   }

@@ -16,18 +16,18 @@ export interface Takeover {
 
 export class TakeoverClock {
   last: Takeover | null = null;
-  private heardAt: number | null = null;
+  private heartbeatAt: number | null = null;
   private candidateAt: number | null = null;
   private leadingAt: number | null = null;
   private caughtUpAt: number | null = null;
 
   heard(at: number): void {
-    this.heardAt = at;
+    this.heartbeatAt = at;
     this.candidateAt = null;
   }
 
   suspect(ofPrimary: boolean, now: number): void {
-    if (ofPrimary) this.heardAt ??= now;
+    if (ofPrimary) this.heartbeatAt ??= now;
   }
 
   candidate(now: number): void {
@@ -52,7 +52,7 @@ export class TakeoverClock {
     this.last = {
       view,
       openedAt: at,
-      detectMs: candidateAt - (this.heardAt ?? candidateAt),
+      detectMs: candidateAt - (this.heartbeatAt ?? candidateAt),
       electMs: leadingAt - candidateAt,
       catchUpMs: caughtUpAt - leadingAt,
       gateMs: at - caughtUpAt,

@@ -7,24 +7,24 @@ import type { SessionId } from '../../wire/transfer-messages.js';
 export class PauseTurns {
   private readonly begin: (session: SessionId) => void;
   /** The waiting sessions, in order. The first one has the turn. */
-  private line: SessionId[] = [];
+  private queue: SessionId[] = [];
 
   constructor(begin: (session: SessionId) => void) {
     this.begin = begin;
   }
 
   has(session: SessionId): boolean {
-    return this.line[0] === session;
+    return this.queue[0] === session;
   }
 
   ask(session: SessionId): void {
-    if (this.line.push(session) === 1) this.begin(session);
+    if (this.queue.push(session) === 1) this.begin(session);
   }
 
   /** Removes the session from the queue. It may also be one that is still waiting, or that never queued. */
   end(session: SessionId): void {
     const hadTurn = this.has(session);
-    this.line = this.line.filter((one) => one !== session);
-    if (hadTurn && this.line[0] !== undefined) this.begin(this.line[0]);
+    this.queue = this.queue.filter((one) => one !== session);
+    if (hadTurn && this.queue[0] !== undefined) this.begin(this.queue[0]);
   }
 }

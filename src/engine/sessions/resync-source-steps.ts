@@ -28,7 +28,7 @@ export class ResyncSourceSteps {
   /** When that pause was requested. */
   private pausedAt: Milliseconds = 0;
   /** The session whose checkpoint is being sent; null once all of its pages have been sent. */
-  private leaving: { readonly session: SessionId; readonly peer: NodeId } | null = null;
+  private sending: { readonly session: SessionId; readonly peer: NodeId } | null = null;
   private dropped: Promise<void> = Promise.resolve();
   private settling: { readonly session: SessionId; readonly resolve: () => void } | null = null;
 
@@ -46,7 +46,7 @@ export class ResyncSourceSteps {
 
   observe({ type, session }: TransferPlaneEvent): void {
     if (type === 'transfer-settled' && this.settling?.session === session) this.settling.resolve();
-    if (type === 'transfer-sent' && this.leaving?.session === session) this.leaving = null;
+    if (type === 'transfer-sent' && this.sending?.session === session) this.sending = null;
   }
 
   carryOut(effect: EffectOf<ResyncSourceStep>): void {
@@ -88,7 +88,7 @@ export class ResyncSourceSteps {
       case 'resume':
         return this.resume(session);
       case 'record':
-        return this.note(effect.record);
+        return this.onFinished(effect.record);
     }
   }
 
@@ -111,14 +111,14 @@ export class ResyncSourceSteps {
     queue.bases.set(peer, op);
     queue.copied(peer);
     if (passive) queue.stream.begins();
-    this.leaving = { session, peer };
+    this.sending = { session, peer };
     this.ports.captures({ session, peer, op, passive });
     plane.transferSend(session, this.driver.options.files.state, passive);
   }
 
   private resume(session: SessionId): void {
     const { plane, queue, keeper } = this.ports;
-    this.dropWhatIsLeaving(session);
+    this.dropUnsentCheckpoint(session);
     this.driver.withGuest(session, async (guest) => {
       await this.dropped;
       const resumed = keeper.runs ? queue.resume(guest) : null;
@@ -135,17 +135,17 @@ export class ResyncSourceSteps {
    * fabric could otherwise read a page after the guest has changed it, which would make the checkpoint
    * inconsistent. The target would not notice: it applies a complete checkpoint without asking the source.
    */
-  private dropWhatIsLeaving(session: SessionId): void {
-    const { leaving } = this;
-    if (leaving?.session !== session) return;
-    this.leaving = null;
-    this.ports.cutOff(leaving.peer, 'the guest resumed before its pages were sent');
+  private dropUnsentCheckpoint(session: SessionId): void {
+    const { sending } = this;
+    if (sending?.session !== session) return;
+    this.sending = null;
+    this.ports.cutOff(sending.peer, 'the guest resumed before its pages were sent');
     // The resume must wait for the drop: QEMU reacts quickly, while the data plane may be waiting for a CPU.
     this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
     this.ports.plane.transferSettle(session);
   }
 
-  private note(record: TransferRecord): void {
+  private onFinished(record: TransferRecord): void {
     this.records.push(record);
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     if (record.continues !== true) this.waiters.tell(record);

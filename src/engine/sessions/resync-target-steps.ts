@@ -40,7 +40,7 @@ export class ResyncTargetSteps {
    */
   private progressAt: Milliseconds = Infinity;
   /** The newest vm-sync entry, and when the log delivered it. Its source paused at about that time. */
-  private lastSync: { readonly op: Op; readonly at: Milliseconds } | null = null;
+  private lastVmSync: { readonly op: Op; readonly at: Milliseconds } | null = null;
 
   constructor(driver: SessionContext, ports: SessionPorts) {
     this.driver = driver;
@@ -71,7 +71,7 @@ export class ResyncTargetSteps {
   }
 
   syncHeard(op: Op): void {
-    this.lastSync = { op, at: this.ports.now() };
+    this.lastVmSync = { op, at: this.ports.now() };
   }
 
   /**
@@ -103,7 +103,7 @@ export class ResyncTargetSteps {
     if (event.type === 'transfer-applied') disks?.endApply(true);
     if (event.type === 'transfer-failed' && event.code === 'DISK_FAILED') this.onDiskFailure(now);
     if (event.type === 'transfer-installed')
-      this.guestDo(session, (guest, status) => this.resume(guest, status));
+      this.withGuest(session, (guest, status) => this.resume(guest, status));
   }
 
   private onDiskFailure(now: Milliseconds): void {
@@ -147,7 +147,7 @@ export class ResyncTargetSteps {
         this.ports.loads(viewOfSession(session), this.driver.receiving?.peer ?? null);
         return void this.apply(session);
       case 'load':
-        return this.guestDo(session, (guest, status) => this.load(guest, status));
+        return this.withGuest(session, (guest, status) => this.load(guest, status));
       case 'restore':
         if (keeper.runs && !keeper.has('passive')) queue.enqueue((guest) => queue.resume(guest));
         return;
@@ -167,7 +167,7 @@ export class ResyncTargetSteps {
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
     else if (!continues) keeper.send({ type: 'overwritten' });
-    this.guestDo(session, async (guest, { offer: { lineage, stream } }) => {
+    this.withGuest(session, async (guest, { offer: { lineage, stream } }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
       else if (!continues || !this.driver.options.core.closesAtOnce)
         await queue.prepare(guest, keeper.callbacks(0), continues);
@@ -239,9 +239,9 @@ export class ResyncTargetSteps {
   private async resume(guest: GuestRunner, status: TargetStatus): Promise<Answer> {
     const { keeper, queue, disks } = this.ports;
     const { op, bootOp } = this.arrived;
-    const heardAt = this.lastSync?.op === op ? this.lastSync.at : this.ports.now();
+    const deliveredAt = this.lastVmSync?.op === op ? this.lastVmSync.at : this.ports.now();
     // A kept guest reaches the vm-sync only after the whole checkpoint has arrived, so use the earlier time.
-    const since = Math.min(heardAt, this.progressAt);
+    const since = Math.min(deliveredAt, this.progressAt);
     const passive = status.offer.stream?.passive ?? false;
     await disks?.level(status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0));
     if (passive) this.passive.joined(since);
@@ -254,7 +254,7 @@ export class ResyncTargetSteps {
   }
 
   /** Queues `work` for the guest. It is skipped if the session has ended by the time it would run. */
-  private guestDo(
+  private withGuest(
     session: SessionId,
     work: (guest: GuestRunner, status: TargetStatus) => Promise<Answer | null>,
   ): void {

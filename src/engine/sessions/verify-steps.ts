@@ -57,7 +57,7 @@ export class VerifySteps {
       case 'refuse':
         return this.settle({ refused: effect.why });
       case 'record':
-        return this.note(effect.record);
+        return this.onFinished(effect.record);
     }
   }
 
@@ -67,7 +67,7 @@ export class VerifySteps {
     waiting?.(outcome);
   }
 
-  private note(record: VerifyRecord): void {
+  private onFinished(record: VerifyRecord): void {
     this.records.push(record);
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     const { peer, view, op, findings } = record;

@@ -71,7 +71,7 @@ export class Adoption {
    */
   resume(facts: LeadingFacts): void {
     const { keeper } = this.ports;
-    if (!this.hasDisksWhole || (keeper.mark !== null && this.isOvertaken(keeper.mark)))
+    if (!this.hasConsistentDisks || (keeper.mark !== null && this.isOvertaken(keeper.mark)))
       return keeper.send({ type: 'dropped' });
     keeper.send({ type: 'leads', view: facts.view });
     if (keeper.mark?.view === facts.view) this.propose(facts, countOnAdoption);
@@ -118,14 +118,14 @@ export class Adoption {
     return members.every((member) => this.ports.speaks(member) >= adoptionProtocol);
   }
 
-  private get hasDisksWhole(): boolean {
+  private get hasConsistentDisks(): boolean {
     return (this.ports.disks?.content ?? 'whole') === 'whole';
   }
 
   private whyNot(mark: GuestMark): string | null {
     const { tail, setEntries = [], baseView = 0, reshaped } = this.options;
     if (reshaped === true) return "the VM's hardware has changed";
-    return this.hasDisksWhole ? whyStale(mark, { tail, setEntries, baseView }) : 'its disks have changed';
+    return this.hasConsistentDisks ? whyStale(mark, { tail, setEntries, baseView }) : 'its disks have changed';
   }
 
   private propose({ now, view }: { readonly now: Milliseconds; readonly view: View }, count: number): void {

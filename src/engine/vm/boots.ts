@@ -17,7 +17,7 @@ import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
 
 /** In the second byte of a vm-boot entry: an operator has discarded guests that may still have existed. */
-const onWord = 1;
+const byOperator = 1;
 /** A wait that is shorter than this is not logged. */
 const briefMs = 1000;
 
@@ -43,7 +43,7 @@ export interface LeadingFacts {
   readonly survey: Survey;
 }
 
-const operatorsWord = 'an operator has discarded the newest state';
+const operatorReason = 'an operator has discarded the newest state';
 
 export class Boots {
   readonly rests: BootRests;
@@ -78,7 +78,7 @@ export class Boots {
   /** Handles a committed vm-boot entry. `leads`: this replica proposed it. */
   booted(payload: Uint8Array, leads: boolean, now: Milliseconds): void {
     if (leads) this.ports.announce({ type: 'boot', reason: this.reason ?? 'no guest is left' });
-    if (this.ports.keeper.runs && payload[1] === onWord)
+    if (this.ports.keeper.runs && payload[1] === byOperator)
       this.ports.log('warn', 'GUEST_GIVEN_UP: an operator has booted another guest, so the one here stops');
     this.rests.booted(now);
     this.reset();
@@ -97,7 +97,7 @@ export class Boots {
     const { keeper } = this.ports;
     const { succession, members, own } = survey;
     this.noticeLostBoot(facts.progress, now);
-    const heard = survey.others.filter(({ report, apart }) => report !== null && !apart);
+    const reachable = survey.others.filter(({ report, apart }) => report !== null && !apart);
     const decision = decideBoot(
       {
         now,
@@ -108,8 +108,8 @@ export class Boots {
         selfCanRun: this.options.canRunGuest,
         own: own.report!,
         ownReadyAt: keeper.state.phase === 'running' ? keeper.state.since : null,
-        peers: heard.map(({ report }) => report!),
-        peersCanRun: heard.filter(({ witness }) => !witness).length,
+        peers: reachable.map(({ report }) => report!),
+        peersCanRun: reachable.filter(({ witness }) => !witness).length,
         lastBootOp: keeper.history.bootOp,
         bootsHere: wanted && succession.type === 'boot' && succession.node === own.node,
         bootProposed: this.proposedAt !== null,
@@ -123,7 +123,7 @@ export class Boots {
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
     if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
-      this.anew(survey.origin?.chosen === true ? operatorsWord : (this.reason ?? usual), now);
+      this.anew(survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual), now);
     }
     this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);
   }
@@ -134,36 +134,36 @@ export class Boots {
     this.proposedAt = now;
     this.reason = reason;
     this.ports.log('info', 'guests are booted', { reason });
-    const [mode, word] = [bootModes[this.options.boot.mode], reason === operatorsWord ? onWord : 0];
-    const payload = Uint8Array.of(mode, word, 0, 0, 0, 0, 0, 0);
-    payload[keepsBootableAt] = Number(this.options.holdsAllOutput && word !== onWord);
+    const [mode, flag] = [bootModes[this.options.boot.mode], reason === operatorReason ? byOperator : 0];
+    const payload = Uint8Array.of(mode, flag, 0, 0, 0, 0, 0, 0);
+    payload[keepsBootableAt] = Number(this.options.holdsAllOutput && flag !== byOperator);
     this.ports.plane.propose(entryKinds.vmBoot, payload);
   }
 
   /**
-   * Discards, on an operator's order, whatever state the members in `given` have or had. Once the VM waits
+   * Discards, on an operator's order, whatever state the `discarded` members have or had. Once the VM waits
    * for no other member, it continues from the guest or the disks of `from`, even if they are out of date.
    * Returns the reason for a refusal; null: done.
    */
-  giveUp(given: readonly NodeId[], from: NodeId | null, view: View): string | null {
+  giveUp(discarded: readonly NodeId[], from: NodeId | null, view: View): string | null {
     const { roster, plane } = this.ports;
     const survey = roster.survey();
     const { succession } = survey;
     if (this.waiting === null || succession.type !== 'wait') return 'the VM waits for no member';
-    if (!given.every((member) => succession.members.includes(member)))
+    if (!discarded.every((member) => succession.members.includes(member)))
       return 'the VM does not wait for all of them';
     const [newest] = succession.stale;
     const guest = from === null ? newest : succession.stale.find((node) => node === from);
-    const refused = guest === undefined ? this.chooseDisks(given, from, view, survey) : null;
+    const refused = guest === undefined ? this.chooseDisks(discarded, from, view, survey) : null;
     if (refused !== null) return refused;
-    for (const peer of given) {
+    for (const peer of discarded) {
       this.ports.log('warn', "GUEST_GIVEN_UP: an operator discards the member's guest", { peer });
       roster.holders.giveUp(peer);
     }
     const left = survey.members.filter(
-      ({ node }) => succession.members.includes(node) && !given.includes(node),
+      ({ node }) => succession.members.includes(node) && !discarded.includes(node),
     );
-    if (guest === undefined) this.reason = operatorsWord;
+    if (guest === undefined) this.reason = operatorReason;
     // The choice goes through the log, so that the chosen member knows of it when it leads next.
     else if (left.every(({ rank }) => rank !== 'unknown'))
       plane.propose(entryKinds.inSync, encodeInSync({ members: [guest], count: countOnWord }));
@@ -190,7 +190,7 @@ export class Boots {
    * Returns the reason for a refusal; null: done.
    */
   private chooseDisks(
-    given: readonly NodeId[],
+    discarded: readonly NodeId[],
     from: NodeId | null,
     view: View,
     { origin }: Survey,
@@ -198,7 +198,7 @@ export class Boots {
     const { disks } = this.ports;
     if (from !== null)
       return disks === null ? 'it has no reachable guest with a consistent state' : disks.choose(from, view);
-    const needed = origin?.awaited.some((member) => given.includes(member)) ?? false;
+    const needed = origin?.awaited.some((member) => discarded.includes(member)) ?? false;
     return needed ? 'choose the disks that the VM boots from with --from' : null;
   }
 

@@ -97,7 +97,7 @@ export class DiskRecord {
   /** Records this member as the server of `view`. Called on its primary, before the guest serves. */
   claim(view: View): void {
     if (this.servesIn(view, this.latest) || this.latest.servedView > view) return;
-    const served = { ...this.nextOf(view), server: this.options.self, chosen: false };
+    const served = { ...this.nextTerm(view), server: this.options.self, chosen: false };
     this.synced = true;
     this.write({ ...served, content: 'whole', levelAt: this.notes.now(), behind: false });
   }
@@ -141,7 +141,7 @@ export class DiskRecord {
     if (content === 'partial' || (content === 'empty' && note.servedView > 0))
       return 'its disks are not consistent';
     if (this.job.failing) return 'the choice cannot be stored';
-    const choice = { ...this.nextOf(view), server, chosen: true };
+    const choice = { ...this.nextTerm(view), server, chosen: true };
     // Report the choice before it is stored, or the VM could boot from other disks meanwhile. That is safe,
     // because no guest serves before a later note is stored.
     this.current = { ...note, ...choice };
@@ -194,13 +194,13 @@ export class DiskRecord {
    * Resolves to whether the stored note allows a boot from these disks. Usually it did before, and then this
    * does not wait for the write.
    */
-  async level(anew = false): Promise<boolean> {
+  async level(comparedAll = false): Promise<boolean> {
     const now = this.notes.now();
     const { behind = false, levelAt } = this.note;
     const wasBootable = this.note.content === 'whole' && !behind && levelAt > 0;
     this.synced = true;
     this.applying = false;
-    this.write({ content: 'whole', levelAt: now, behind: false, ...(anew ? { equalAt: now } : {}) });
+    this.write({ content: 'whole', levelAt: now, behind: false, ...(comparedAll ? { equalAt: now } : {}) });
     return wasBootable || this.flush();
   }
 
@@ -251,7 +251,7 @@ export class DiskRecord {
     return servedView === view && server === this.options.self && !chosen;
   }
 
-  private nextOf(view: View): Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
+  private nextTerm(view: View): Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
     const { servedView, count } = this.latest;
     return { servedView: view, count: servedView === view ? count + 1 : 0, servedOp: 0 };
   }

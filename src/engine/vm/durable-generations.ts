@@ -77,17 +77,17 @@ export class DurableGenerations {
   }
 
   /** `isConsistent`: the disks are consistent. `writtenUntil`: see `StreamProgress.writtenUntil`. */
-  tick(now: Milliseconds, isWhole: boolean, writtenUntil: Milliseconds): void {
+  tick(now: Milliseconds, isConsistent: boolean, writtenUntil: Milliseconds): void {
     const { stored, waiting } = this;
     const isCurrent = ({ history }: Snapshot): boolean =>
-      isWhole && commonGeneration(history.lineage, this.generations.lineage) > 0;
+      isConsistent && commonGeneration(history.lineage, this.generations.lineage) > 0;
     if (this.isDropping || now < this.retryAt) return;
     // The generations are forgotten when the disks' contents are uncertain. The stored record must then go
     // too.
     if (stored !== null && !isCurrent(stored)) return void this.drop(now);
     if (waiting !== null && !isCurrent(waiting)) this.waiting = null;
     else if (waiting !== null && writtenUntil > waiting.takenAt) void this.store(waiting);
-    else if (waiting === null && isWhole && this.isDue(now))
+    else if (waiting === null && isConsistent && this.isDue(now))
       this.waiting = { history: this.generations.export(0), knownUntil: this.knownUntil, takenAt: now };
   }
 

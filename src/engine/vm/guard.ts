@@ -35,7 +35,7 @@ export const unguarded: EngineGuardOptions = {
 };
 
 /** A member with one of these conditions delays its candidacy, so that other members are elected first. */
-const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
+const delayingConditions: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
 export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
   readonly plane: Pick<DataPlane, 'sendMail'>;
@@ -71,7 +71,7 @@ export class Guard {
   private announced: Fault | null = null;
   private nextAt: Milliseconds = 0;
   /** The entries up to `op` have been waiting for their fsync since the time `since`. */
-  private forcing: { readonly op: number; readonly since: Milliseconds } | null = null;
+  private pendingFsync: { readonly op: number; readonly since: Milliseconds } | null = null;
   private watchedAt: Milliseconds = 0;
   private readonly pauseMs: Milliseconds;
   private readonly bypassesLog: boolean;
@@ -107,7 +107,7 @@ export class Guard {
 
   surveyed(now: Milliseconds, cluster: Cluster): void {
     this.step(now, { type: 'surveyed', cluster });
-    const defersElection = standsLater.some((one) => this.ports.keeper.has(one));
+    const defersElection = delayingConditions.some((one) => this.ports.keeper.has(one));
     if (defersElection !== this.defersElection)
       this.ports.step({ type: 'doubt', now, doubtful: defersElection });
     this.defersElection = defersElection;
@@ -177,12 +177,12 @@ export class Guard {
     this.watchLogDisk(now, progress);
     this.step(now, { type: 'tick' });
     const { keeper } = this.ports;
-    const whole = keeper.runs;
+    const runs = keeper.runs;
     // This also covers a newly resynced guest: a checkpoint of a silent guest is silent from the start.
-    this.watchReplies(now, progress, whole);
+    this.watchReplies(now, progress, runs);
     // Each boot or resync may start a new QEMU process, which needs the setting again.
     const { bootOp, syncOp } = keeper.summary;
-    if (whole) this.setExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
+    if (runs) this.setExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
     if (this.announced !== null && now >= this.nextAt) this.broadcast(now);
   }
 
@@ -204,27 +204,27 @@ export class Guard {
     // A stall of this process is not a fault of its disk.
     const wasPaused = now - this.watchedAt > this.pauseMs;
     this.watchedAt = now;
-    if (wasPaused || durableOp >= (this.forcing?.op ?? 0)) this.forcing = null;
-    if (this.forcing === null) {
-      if (dueOp > durableOp) this.forcing = { op: dueOp, since: now };
+    if (wasPaused || durableOp >= (this.pendingFsync?.op ?? 0)) this.pendingFsync = null;
+    if (this.pendingFsync === null) {
+      if (dueOp > durableOp) this.pendingFsync = { op: dueOp, since: now };
       return;
     }
-    const ms = now - this.forcing.since;
+    const ms = now - this.pendingFsync.since;
     if (this.ports.readiness.cpu.unstarvedMs('daemon', ms) < this.options.logSlowMs) return;
     // Restart the measurement, so that each slow period is reported once.
-    this.forcing = { op: dueOp, since: now };
+    this.pendingFsync = { op: dueOp, since: now };
     const detail = `an fsync of the log has taken more than ${Math.round(ms)} ms`;
     this.observe(now, { source: 'log disk', scope: 'host', severity: 'recoverable', detail });
   }
 
-  private watchReplies(now: Milliseconds, progress: PlaneProgress, whole: boolean): void {
+  private watchReplies(now: Milliseconds, progress: PlaneProgress, runs: boolean): void {
     const { askedSince, refusesSince, heldSince } = progress;
     const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
     this.responsePending = since !== Infinity;
     const pendingMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
     // A backup that gets no input has only the primary's open requests, as of its last checkpoint.
     const lacksInput = this.ports.keeper.has('passive') || (this.bypassesLog && progress.role !== 'leading');
-    const silent = whole && !lacksInput && pendingMs >= this.options.silentMs;
+    const silent = runs && !lacksInput && pendingMs >= this.options.silentMs;
     // A guest whose response is late becomes `quiet`, which delays resyncs from it. That must not happen
     // while its output is held: the output may be waiting for a resync, which would then wait for the guest.
     // After `timeoutMs` only the health core's decision counts, because a request may need no response.

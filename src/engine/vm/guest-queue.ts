@@ -57,7 +57,7 @@ export class GuestQueue {
   private finished = 0;
   /** The total of dirty pages in all collections, and each peer's `allChanged` at its last checkpoint. */
   private changed = 0;
-  private readonly copiedAt = new Map<NodeId, number>();
+  private readonly changedAtCheckpoint = new Map<NodeId, number>();
   private last: Promise<void> = Promise.resolve();
   private queued = 0;
 
@@ -232,12 +232,12 @@ export class GuestQueue {
 
   /** Records that a checkpoint for the peer is being taken now. */
   copied(peer: NodeId): void {
-    this.copiedAt.set(peer, this.allChanged);
+    this.changedAtCheckpoint.set(peer, this.allChanged);
   }
 
   /** Returns an upper bound on the pages that were dirtied and collected since the peer's last checkpoint. */
   changedSince(peer: NodeId): number {
-    return this.allChanged - (this.copiedAt.get(peer) ?? 0);
+    return this.allChanged - (this.changedAtCheckpoint.get(peer) ?? 0);
   }
 
   async resume(guest: GuestRunner): Promise<void> {

@@ -14,7 +14,7 @@ export interface LanWatchOptions {
   readonly framesMin: number;
 }
 
-interface Ear {
+interface Tap {
   frames: number;
   movedAt: Milliseconds;
   /** Each other tap's count when this tap last received a frame, and when that tap first reported more. */
@@ -23,7 +23,7 @@ interface Ear {
 
 export class LanWatch {
   private readonly options: LanWatchOptions;
-  private readonly ears = new Map<NodeId, Ear>();
+  private readonly taps = new Map<NodeId, Tap>();
 
   constructor(options: LanWatchOptions) {
     this.options = options;
@@ -31,14 +31,14 @@ export class LanWatch {
 
   /** Records a member's count. `frames`: the total that its tap has received since the member started. */
   heard(member: NodeId, frames: number, now: Milliseconds): void {
-    const ear = this.ears.get(member);
+    const tap = this.taps.get(member);
     // Any change counts as activity, even a decrease, which means that the member has restarted.
-    if (ear !== undefined && frames === ear.frames) return;
-    const others = [...this.ears].map(([other, { frames: count }]) => {
+    if (tap !== undefined && frames === tap.frames) return;
+    const others = [...this.taps].map(([other, { frames: count }]) => {
       return [other, { frames: count, moreAt: null }] as const;
     });
-    this.ears.set(member, { frames, movedAt: now, others: new Map(others) });
-    for (const other of this.ears.values()) {
+    this.taps.set(member, { frames, movedAt: now, others: new Map(others) });
+    for (const other of this.taps.values()) {
       // Reports are delayed, so frames reported just after another tap's activity may be the same traffic.
       const same = now - other.movedAt < this.options.deafMs / 3;
       // The frames that a newly seen member received earlier are no evidence against the other taps.
@@ -49,8 +49,8 @@ export class LanWatch {
   }
 
   gone(member: NodeId): void {
-    this.ears.delete(member);
-    for (const ear of this.ears.values()) ear.others.delete(member);
+    this.taps.delete(member);
+    for (const tap of this.taps.values()) tap.others.delete(member);
   }
 
   /**
@@ -58,10 +58,10 @@ export class LanWatch {
    * meanwhile. The member with the most frames is first.
    */
   hearingInstead(member: NodeId, now: Milliseconds): NodeId[] {
-    const ear = this.ears.get(member);
-    if (ear === undefined || now - ear.movedAt < this.options.deafMs) return [];
-    const since = [...this.ears].map(([other, { frames, movedAt }]) => {
-      const before = ear.others.get(other);
+    const tap = this.taps.get(member);
+    if (tap === undefined || now - tap.movedAt < this.options.deafMs) return [];
+    const since = [...this.taps].map(([other, { frames, movedAt }]) => {
+      const before = tap.others.get(other);
       return { other, frames: frames - (before?.frames ?? frames), movedAt, moreAt: before?.moreAt ?? null };
     });
     return since

@@ -123,12 +123,12 @@ export class Power {
    * `guestIsVm`: the local guest is the VM, and a majority has recorded that this member has the newest
    * disks.
    */
-  decide(facts: LeadingFacts, speaksForVm: boolean): void {
+  decide(facts: LeadingFacts, guestIsVm: boolean): void {
     const { state } = this.ports.keeper;
     const { view } = facts;
     const desired = this.desired(view);
     const restart = desired === 'running' ? this.restartIn(facts) : null;
-    if (state.phase === 'halted' && speaksForVm) {
+    if (state.phase === 'halted' && guestIsVm) {
       if (restart !== null) return this.propose(facts, { halt: 'reset' });
       const stays = state.cause === 'poweroff' && desired === 'running' && this.options.onPoweroff === 'stop';
       return this.propose(facts, {
@@ -146,7 +146,7 @@ export class Power {
       members.some(({ rank }) => rank === 'stale')
     )
       return this.propose(facts, { halt: 'reset' });
-    if (!speaksForVm && state.phase !== 'booting') return;
+    if (!guestIsVm && state.phase !== 'booting') return;
     if (restart === 'reset') this.propose(facts, { halt: 'reset' });
     if (restart === 'reboot') this.press(facts.now);
     if (desired === 'down') this.shutDown(facts);

@@ -86,7 +86,7 @@ export class Readiness {
   /**
    * The pending checkpoint request, and how long it has been unanswered with no other fault to explain that.
    */
-  private owed: { readonly requestedAt: Milliseconds | null; readonly ms: Milliseconds } = {
+  private pendingCheckpoint: { readonly requestedAt: Milliseconds | null; readonly ms: Milliseconds } = {
     requestedAt: null,
     ms: 0,
   };
@@ -187,8 +187,8 @@ export class Readiness {
     const { keeper } = this.ports;
     const isStopped = !keeper.runs || keeper.has('disk-stalled') || keeper.has('resume-failed');
     const hangs = [this.qemu, this.imageVolumes].some(({ silentMs }) => silentMs >= this.options.hangMs);
-    const goesOn = requestedAt !== null && requestedAt === this.owed.requestedAt && !isStopped && !hangs;
-    this.owed = { requestedAt, ms: goesOn ? this.owed.ms + elapsedMs : 0 };
+    const stillPending = requestedAt !== null && requestedAt === this.pendingCheckpoint.requestedAt && !isStopped && !hangs;
+    this.pendingCheckpoint = { requestedAt, ms: stillPending ? this.pendingCheckpoint.ms + elapsedMs : 0 };
   }
 
   private watchCpu(now: Milliseconds, { heldSince }: PlaneProgress): void {
@@ -219,7 +219,7 @@ export class Readiness {
       LAN_LINK_DOWN: this.lan.isDown,
       IMAGE_VOLUME_FULL: images === 'full',
       LOG_VOLUME_FULL: log === 'full' || writer === 'full',
-      CHECKPOINT_OVERDUE: this.owed.ms >= this.options.checkpointMs,
+      CHECKPOINT_OVERDUE: this.pendingCheckpoint.ms >= this.options.checkpointMs,
       CHECKPOINT_UNLOADABLE: this.ports.checkpoints.hasFailed,
     };
     return memberFaults.filter((fault) => holds[fault]);

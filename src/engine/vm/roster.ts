@@ -77,11 +77,11 @@ export class Roster {
    * Called when this replica follows a new primary. The log continues after `agreeOp`. With `restarts`, the
    * log is discarded and restarts there.
    */
-  follows(agreeOp: Op, anew: boolean): void {
-    if (anew) this.inSync.passedOver(agreeOp);
+  follows(agreeOp: Op, restarts: boolean): void {
+    if (restarts) this.inSync.passedOver(agreeOp);
     if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
-    this.holders.follows(agreeOp, anew);
-    this.bootable.follows(agreeOp, anew);
+    this.holders.follows(agreeOp, restarts);
+    this.bootable.follows(agreeOp, restarts);
     this.retainBootableEntry();
   }
 

@@ -78,9 +78,9 @@ export class StreamDisks {
     const disturbed = queue.collected !== this.collections;
     this.collections = queue.collected;
     if (disturbed || !generations.extend(() => this.ports.branchId())) return;
-    const mail = encodeAnchor({ ...anchor, lineage: generations.lineage });
+    const message = encodeAnchor({ ...anchor, lineage: generations.lineage });
     const { fed } = plane.progress().stream;
-    for (const peer of peers.connected) if (hasMember(fed, peer)) plane.sendMail(peer, mail);
+    for (const peer of peers.connected) if (hasMember(fed, peer)) plane.sendMail(peer, message);
   }
 
   private follow(): void {
