@@ -89,7 +89,7 @@ export class Effects {
       case 'follow':
         return this.follow(effect);
       case 'resign':
-        log('warn', 'LEADERSHIP_LOST: steps down', { view: effect.view, reason: effect.reason });
+        log('warn', 'LEADERSHIP_LOST: this primary steps down', { view: effect.view, reason: effect.reason });
         return plane.resign(effect.view);
       case 'transfer-result':
         return handover.settle(effect, clock.now());

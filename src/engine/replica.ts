@@ -443,7 +443,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     if (bytes[0] === mailTags.verdict) return this.ports.verdictMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
-    if (report === null) return this.ports.log('warn', 'malformed mail', { from });
+    if (report === null) return this.ports.log('warn', 'malformed control message', { from });
     if (!saysTheSame(report, this.peers.reports.get(from))) this.hasNews = true;
     this.detection.onReport(report, this.core.status.view);
     this.vm.onReport(from, report);
@@ -453,7 +453,7 @@ export class ReplicaEngine {
     // The answer to a candidate depends on the last heartbeat, which may have arrived since the last tick.
     this.observe(this.ports.plane.progress(), now);
     const message = decodeMessage(bytes.subarray(1));
-    if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
+    if (message.type === 'malformed') return this.ports.log('warn', 'malformed control message', { from });
     if (message.type === 'timeout-now') this.elections.invite(from, message.view);
     this.step({ type: 'mail', now, from, message });
   }

@@ -436,7 +436,11 @@ export class ReplicatedVm {
     });
   }
 
-  private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; guestIsVm: boolean } {
+  private decide(progress: PlaneProgress): {
+    survey: Survey;
+    leading: LeadingFacts | null;
+    guestIsVm: boolean;
+  } {
     const { boots, transfer, keeper } = this.parts;
     const { survey, leading } = this.surveyCluster(progress);
     if (leading === null) boots.reset();

@@ -223,7 +223,7 @@ export class Backups {
         return peer === null ? undefined : transfer.ask(peer, effect.cause);
       }
       case 'lagging':
-        return log('info', 'output does not wait for this member now', {
+        return log('info', 'output no longer waits for this backup', {
           peer: effect.peer,
           why: effect.why,
         });

@@ -107,7 +107,8 @@ export class InputBarrier {
 
   private markReceived(peer: NodeId, progress: Progress, input: number): void {
     progress.received = Math.max(progress.received, input);
-    if (progress.received === this.requested && this.lacking.get(peer) === progress) this.lacking.delete(peer);
+    if (progress.received === this.requested && this.lacking.get(peer) === progress)
+      this.lacking.delete(peer);
   }
 
   private settle(until: number, mayShow: boolean): void {

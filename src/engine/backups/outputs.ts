@@ -46,7 +46,7 @@ export class OutputChecks {
 
   onMail(from: NodeId, bytes: Uint8Array): void {
     const mail = decodeOutputMail(bytes);
-    if (mail === null) return this.ports.log('warn', 'malformed mail', { from });
+    if (mail === null) return this.ports.log('warn', 'malformed control message', { from });
     this.step({ type: 'mail', now: this.ports.clock.now(), from, mail });
   }
 

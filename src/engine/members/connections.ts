@@ -97,7 +97,7 @@ export class Connections {
       this.lose(peer, code, why);
       return this.ports.reconnect(peer, why, code === 'FABRIC_DOWN' || code === 'FABRIC_CONNECT');
     }
-    this.ports.log('error', `${code}: the peer cannot be fed any more`, { peer, why });
+    this.ports.log('error', `${code}: the log can no longer be replicated to the peer`, { peer, why });
     const now = this.ports.clock.now();
     const released = code === 'WAL_RELEASED';
     this.ports.step({ type: 'feed-lost', now, view: event.view, node: peer, released });
@@ -118,9 +118,13 @@ export class Connections {
     )) {
       this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: !isAlive });
       if (isAlive)
-        this.ports.log('info', 'the peer is up: the fabric continues without the bootstrap connection', {
-          peer,
-        });
+        this.ports.log(
+          'info',
+          'the suspected peer is alive: the fabric works without the control connection',
+          {
+            peer,
+          },
+        );
       else this.onSilent(peer, now);
     }
   }

@@ -90,7 +90,9 @@ export class Peers {
 
   /** Whether the peer is reachable, and has shown activity after `since`. */
   isHeard(peer: NodeId, since: Milliseconds): boolean {
-    return this.reaches(peer) && Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0) > since;
+    return (
+      this.reaches(peer) && Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0) > since
+    );
   }
 
   /**
@@ -98,7 +100,8 @@ export class Peers {
    * which may be far apart.
    */
   noteLife({ heard, wordsAt }: LinkProgress): void {
-    if (heard !== null) this.activityAt.set(heard.from, Math.max(heard.at, this.activityAt.get(heard.from) ?? 0));
+    if (heard !== null)
+      this.activityAt.set(heard.from, Math.max(heard.at, this.activityAt.get(heard.from) ?? 0));
     for (const peer of this.connected)
       this.activityAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.activityAt.get(peer) ?? 0));
   }

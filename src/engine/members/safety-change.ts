@@ -92,7 +92,9 @@ export class SafetyChange {
     const version = versionFor(from, to);
     const missing = this.others.filter(
       (member) =>
-        !this.ports.peers.reaches(member) || !this.peerStates.has(member) || this.ports.speaks(member) < version,
+        !this.ports.peers.reaches(member) ||
+        !this.peerStates.has(member) ||
+        this.ports.speaks(member) < version,
     );
     if (missing.length === 0 && !sameSafety(from, to))
       this.propose({ step: 'announce', count: count + 1, from, to });
@@ -109,7 +111,7 @@ export class SafetyChange {
     const [view, knowsOurState, ...numbers] = Array.isArray(value) ? (value as unknown[]) : [];
     const theirs = decodeSafetyState(numbers, this.state.inForce.durability);
     if (theirs === null || !Number.isSafeInteger(view))
-      return this.ports.log('warn', 'malformed mail', { from });
+      return this.ports.log('warn', 'malformed control message', { from });
     this.peerStates.set(from, { state: theirs, view: view as View });
     // Accept a newer state from a peer: the local log may have restarted after the entries that led to it.
     if (isNewer(theirs, this.known)) this.learn(theirs);
@@ -183,9 +185,13 @@ export class SafetyChange {
 
   private apply(state: SafetyState): void {
     const { next, inForce } = state;
-    this.ports.log('info', next === null ? 'safety settings are in force' : 'safety settings are to change', {
-      ...(next ?? inForce),
-    });
+    this.ports.log(
+      'info',
+      next === null ? 'safety settings are in force' : 'a change of the safety settings is pending',
+      {
+        ...(next ?? inForce),
+      },
+    );
     const requiredFsync = forces(this.state);
     this.state = state;
     const now = this.ports.clock.now();

@@ -82,7 +82,7 @@ export class SharedMembership {
     const value = unpacked(bytes.subarray(1));
     const [view, wantsAnswer, membership] = Array.isArray(value) ? (value as unknown[]) : [];
     if (!areCounts([view]) || !isMembership(membership))
-      return this.ports.log('warn', 'malformed mail', { from });
+      return this.ports.log('warn', 'malformed control message', { from });
     this.recordPeer(from, { membership, view: Number(view) });
     this.learn(membership);
     if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.sendMembership(from, false);

@@ -118,7 +118,7 @@ export class SharedRecord {
 
   onMail(from: NodeId, bytes: Uint8Array): void {
     const record = unpacked(bytes.subarray(2));
-    if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed mail', { from });
+    if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed control message', { from });
     this.peerRecords.set(from, record);
     this.learn(record);
     if (bytes[1] === 1) this.sendRecord(from, false);
@@ -182,7 +182,8 @@ export class SharedRecord {
 
   private lags(peer: NodeId): boolean {
     return (
-      this.ports.speaks(peer) >= verdictProtocol && !covers(this.peerRecords.get(peer) ?? emptyRecord, this.stored)
+      this.ports.speaks(peer) >= verdictProtocol &&
+      !covers(this.peerRecords.get(peer) ?? emptyRecord, this.stored)
     );
   }
 

@@ -243,7 +243,7 @@ export class SessionDriver implements SessionContext {
   onMail(from: NodeId, bytes: Uint8Array): void {
     const message = decodeSessionMail(bytes);
     const now = this.ports.now();
-    if (message === null) return this.ports.log('warn', 'malformed mail', { from });
+    if (message === null) return this.ports.log('warn', 'malformed control message', { from });
     // A passive guest is activated first. The source repeats its request.
     if (message.type === 'verify' && this.ports.keeper.has('passive'))
       return this.activate('it is to be verified');

@@ -112,7 +112,10 @@ export class LastSyncSteps {
       this.generations.adopt(disks.files.detach(state));
       if (firmware !== undefined) await disks.files.installFirmware(state, firmware);
     } catch (error) {
-      this.ports.log('warn', `SYNC_ABANDONED: the last sync has brought only the disks: ${messageOf(error)}`);
+      this.ports.log(
+        'warn',
+        `SYNC_ABANDONED: the last sync cannot load the disk history or UEFI variables: ${messageOf(error)}`,
+      );
       complete = false;
     }
     if (!driver.isCurrent(session)) return;

@@ -49,10 +49,6 @@ export function logTransfer(ports: Pick<EnginePorts, 'log'>, record: TransferRec
   const fields = { peer, reason, rounds, pages, equal, sent, op, ...times };
   // Routine resyncs are logged at debug level: when output waits for them, there are many each second.
   if (ok)
-    ports.log(
-      reason === 'fill' || reason === 'diverged' ? 'info' : 'debug',
-      'the peer is a whole copy',
-      fields,
-    );
+    ports.log(reason === 'fill' || reason === 'diverged' ? 'info' : 'debug', 'resync completed', fields);
   else ports.log(reason === 'turn' ? 'info' : 'warn', `SYNC_ABANDONED: ${why}`, fields);
 }

@@ -76,7 +76,7 @@ export class VerifySteps {
     else {
       const { pages, differing, flows, flowsDiffering, devices } = findings;
       const fields = { pages, differing, flows, flowsDiffering, devices: devices.differing.length };
-      this.ports.log('info', 'the guests were compared', { peer, view, op, ...fields, ms, pause });
+      this.ports.log('info', 'verification completed', { peer, view, op, ...fields, ms, pause });
     }
     this.settle(record);
   }

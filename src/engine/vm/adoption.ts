@@ -47,7 +47,7 @@ export class Adoption {
     if (orphan === null) return;
     const why = orphan.mark === null ? "it was not the primary's" : this.whyNot(orphan.mark);
     if (orphan.mark !== null && why === null) return keeper.send({ type: 'found', mark: orphan.mark });
-    log('info', 'the guest has outlived its daemon, and is only the base of a resync', { why });
+    log('info', 'the previous daemon left a guest that cannot be adopted, so it is stopped', { why });
     guest?.survival?.mark(null);
     queue.enqueue((runner) => queue.stop(runner));
   }
@@ -125,7 +125,9 @@ export class Adoption {
   private whyNot(mark: GuestMark): string | null {
     const { tail, setEntries = [], baseView = 0, reshaped } = this.options;
     if (reshaped === true) return "the VM's hardware has changed";
-    return this.hasConsistentDisks ? whyStale(mark, { tail, setEntries, baseView }) : 'its disks have changed';
+    return this.hasConsistentDisks
+      ? whyStale(mark, { tail, setEntries, baseView })
+      : 'its disks have changed';
   }
 
   private propose({ now, view }: { readonly now: Milliseconds; readonly view: View }, count: number): void {

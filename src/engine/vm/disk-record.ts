@@ -57,7 +57,7 @@ export class DiskRecord {
     this.options = options;
     this.notes = notes;
     this.ports = ports;
-    this.job = new StoreJob('DISK_FAILED: nothing can be noted', ports);
+    this.job = new StoreJob('DISK_FAILED: the disk note cannot be stored', ports);
     this.current = this.latest = notes.note;
     if (notes.note.content === 'outdated') this.warnOutdated();
   }
@@ -259,7 +259,7 @@ export class DiskRecord {
   private warnOutdated(): void {
     this.ports.log(
       'error',
-      'the disks here are outdated: not the images, or not the generation, that the cluster recorded',
+      'the local disks are outdated: the cluster recorded other images, or another generation',
     );
   }
 

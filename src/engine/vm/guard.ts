@@ -273,7 +273,10 @@ export class Guard {
         this.handover = ports.transferTo(effect.to);
         return;
       case 'pause':
-        return ports.log('warn', `${effect.cause}: no member is better off, so the VM waits here`);
+        return ports.log(
+          'warn',
+          `${effect.cause}: no member is healthier, so the VM waits here for the fault to end`,
+        );
       case 'discard':
         return this.discard(effect.cause);
     }

@@ -174,9 +174,9 @@ export class GuestKeeper {
     try {
       await guest.freeze();
       const path = await guest.dump(false, bounds.coreAtBootMs);
-      this.ports.log('warn', 'the memory of the guest before is kept', { path, evidence });
+      this.ports.log('warn', 'the memory of the previous guest was dumped', { path, evidence });
     } catch (error) {
-      this.ports.log('warn', `the memory of the guest before cannot be kept: ${messageOf(error)}`);
+      this.ports.log('warn', `the memory of the previous guest cannot be dumped: ${messageOf(error)}`);
     }
   }
 

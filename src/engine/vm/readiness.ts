@@ -187,7 +187,8 @@ export class Readiness {
     const { keeper } = this.ports;
     const isStopped = !keeper.runs || keeper.has('disk-stalled') || keeper.has('resume-failed');
     const hangs = [this.qemu, this.imageVolumes].some(({ silentMs }) => silentMs >= this.options.hangMs);
-    const stillPending = requestedAt !== null && requestedAt === this.pendingCheckpoint.requestedAt && !isStopped && !hangs;
+    const stillPending =
+      requestedAt !== null && requestedAt === this.pendingCheckpoint.requestedAt && !isStopped && !hangs;
     this.pendingCheckpoint = { requestedAt, ms: stillPending ? this.pendingCheckpoint.ms + elapsedMs : 0 };
   }
 

@@ -59,7 +59,7 @@ export class StreamDisks {
 
   onMail(from: NodeId, bytes: Uint8Array): void {
     this.named = decodeAnchor(bytes);
-    if (this.named === null) return this.ports.log('warn', 'malformed mail', { from });
+    if (this.named === null) return this.ports.log('warn', 'malformed control message', { from });
     this.follow();
   }
 

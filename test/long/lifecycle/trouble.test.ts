@@ -71,7 +71,7 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
   const keptMemory = (node: string): string =>
     readFileSync(nodePaths(cluster.directory, node).log, 'utf8')
       .split('\n')
-      .filter((line) => line.includes('the memory of the guest before is kept'))
+      .filter((line) => line.includes('the memory of the previous guest was dumped'))
       .join('\n');
   const whole = (): Promise<boolean> =>
     waitUntil(
