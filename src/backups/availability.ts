@@ -1,4 +1,4 @@
-/** Whether output can wait for a checkpoint of a backup. */
+/** Classifies a backup by whether it is reasonable to hold output until it has a checkpoint. */
 import type { NodeId } from '../consensus/types.js';
 import type { Availability } from './plan.js';
 import type { PeerFacts, TransferReason } from './types.js';
@@ -11,7 +11,7 @@ interface SessionFacts {
     full: boolean;
     phase: string;
   }>[];
-  /** Its sessions keep failing. */
+  /** The backup's resyncs keep failing. */
   readonly failing: boolean;
   readonly verifying: boolean;
   readonly hasDisks: boolean;
@@ -20,10 +20,10 @@ interface SessionFacts {
 export function availabilityOf(backup: PeerFacts, facts: SessionFacts): Availability {
   const own = facts.resyncs.find(({ peer }) => peer === backup.node);
   if (!backup.reachable || (!backup.ready && own === undefined) || facts.failing) return 'failed';
-  // A member of protocol 10 also waits for whoever has the first lane.
+  // A member of protocol 10 can use only lane 0, so it also waits for any other resync on that lane.
   const ahead = own ?? facts.resyncs.find(({ lane }) => !backup.anyLane && lane === 0);
-  const long = (ahead?.full === true && facts.hasDisks) || ahead?.reason === 'fill';
-  if (long && ahead.phase !== 'confirming') return 'resyncing';
-  const examined = own?.reason === 'checked' || facts.verifying;
-  return backup.reserved || backup.unready === true || examined ? 'reserved' : 'available';
+  const isLong = (ahead?.full === true && facts.hasDisks) || ahead?.reason === 'fill';
+  if (isLong && ahead.phase !== 'confirming') return 'resyncing';
+  const isBeingChecked = own?.reason === 'checked' || facts.verifying;
+  return backup.reserved || backup.unready === true || isBeingChecked ? 'reserved' : 'available';
 }

@@ -1,47 +1,64 @@
-/** What a primary knows of one backup, and how that may change. test/model/falcon.pml has the same transitions. */
+/**
+ * The states in which a primary can see one backup, and the transitions between them. The model in
+ * test/model/falcon.pml has the same transitions.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
 
-/** The state that a resync has given the backup's guest. */
+/** The checkpoint that the backup's guest loaded in its last resync. */
 export interface Loaded {
-  /** The resync's vm-sync. */
+  /** The op of the resync's `vm-sync` entry. */
   readonly since: Op;
-  /** The number of the last output that it covers. */
+  /** The number of the last output frame that the checkpoint covers. */
   readonly covered: number;
-  /** `replaced`: it was passive, and a later resync has ended that stream. */
+  /** The kind of backup. `replaced`: it was passive, and a later resync has ended its checkpoint stream. */
   readonly kind: 'active' | 'passive' | 'replaced';
-  /** When it was loaded, or last joined or left the in-sync set. */
+  /** When the checkpoint was loaded, or when the backup last joined or left the in-sync set. */
   readonly at: Milliseconds;
 }
 
-/** A state that is on its way. */
+/** A checkpoint that the primary has captured for a backup, and that the backup has not loaded yet. */
 export interface Incoming {
   readonly session: SessionId;
   readonly since: Op;
-  /** Output up to here does not wait for it; null: all that precedes its capture. */
+  /**
+   * Output frames up to this number do not wait for the checkpoint; null: no frame from before its capture
+   * waits for it.
+   */
   readonly covered: number | null;
   readonly passive: boolean;
 }
 
-/** Some in-sync set names it that is committed, or may be. So output waits for it. */
+/**
+ * A backup that is named by an in-sync set that is committed, or may yet be. Output must therefore wait for
+ * it. A `leaving` backup lags, and the next set will omit it.
+ */
 export interface Member {
   readonly state: 'in-sync' | 'leaving';
   readonly loaded: Loaded;
   readonly incoming: Incoming | null;
 }
 
-/** Output has left without it. A passive one catches up by the stream, an active one by producing the same output. */
+/**
+ * A backup that is catching up after output was released without it. A passive backup catches up through the
+ * checkpoint stream, and an active one by producing the same output.
+ */
 export interface Returning {
   readonly state: 'returning';
   readonly loaded: Loaded;
-  /** When it will have kept up for long enough. */
+  /** When the backup will have kept up for long enough to rejoin the in-sync set. */
   readonly dueAt: Milliseconds;
   readonly awaited: boolean;
 }
 
-/** `awaited`: output waits for it, although no set names it yet. Only so can it come to hold all that has left. */
+/**
+ * The primary's view of one backup.
+ *
+ * `awaited` means that output waits for the backup although no in-sync set names it yet. That must come
+ * first: otherwise newly released output would always be ahead of the backup.
+ */
 export type Backup =
   | { readonly state: 'out' }
   | { readonly state: 'joining'; readonly incoming: Incoming; readonly awaited: boolean }
@@ -51,9 +68,9 @@ export type Backup =
 type State = Backup['state'];
 
 export const transitions = {
-  /** A new primary counts on a member of the set that it finds. */
+  /** A new primary relies on a member of the in-sync set that the previous primary committed. */
   inherit: { out: ['in-sync'] },
-  /** It held the epoch from which a new primary has continued, and follows that one's stream. */
+  /** A passive backup holds the epoch from which a new primary resumed, and follows that primary's stream. */
   resume: { out: ['returning'] },
   capture: {
     out: ['joining'],
@@ -63,14 +80,15 @@ export const transitions = {
     leaving: ['leaving'],
   },
   load: { joining: ['in-sync', 'returning'], 'in-sync': ['in-sync'], leaving: ['in-sync'] },
-  /** Its resync or its stream has ended, or it cannot catch up. */
+  /** The backup's resync was aborted, its checkpoint stream has ended, or it cannot catch up. */
   abort: { joining: ['out'], returning: ['out'], 'in-sync': ['in-sync'], leaving: ['leaving'] },
   lag: { 'in-sync': ['leaving'] },
   recover: { leaving: ['in-sync'] },
-  /** A set without it is committed. */
+  /** An in-sync set without the backup is committed. */
   exclude: { leaving: ['out', 'joining', 'returning'] },
+  /** Output starts to wait for a returning backup again. */
   expect: { returning: ['returning'] },
-  /** Output stops waiting for it. */
+  /** Output stops waiting for the backup. */
   defer: { joining: ['joining'], returning: ['returning'] },
   rejoin: { returning: ['in-sync'] },
 } as const satisfies Record<string, Partial<Record<State, readonly State[]>>>;

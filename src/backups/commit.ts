@@ -1,13 +1,16 @@
 /**
- * Why output waits, with `output.release: compared` or `synchronised`.
+ * Why output is held, with `output.release: compared` or `synchronised`.
  *
- * A frame leaves when every backup of the rule covers it: it has produced the same bytes, or holds a checkpoint that was taken
- * after the frame. The data plane applies that to each frame (native/plane/output/output_commit.h). So output waits because
+ * The output commit rule lists the backups that output relies on. A frame is released when each of them
+ * covers it: the backup has produced the same bytes, or holds a checkpoint that was taken after the frame.
+ * The data plane applies the rule to each frame (native/plane/output/output_commit.h). So output is held for
+ * one of these reasons:
  *
- *   1. this primary has not committed an in-sync set yet;
- *   2. a backup of the rule does not cover it yet (`ruleOf`);
- *   3. that backup lags (`whyLagging`), and no set without it is committed yet; or
- *   4. no such set can be proposed, since too few others are in sync (`maySettle`). A resync is under way then.
+ *   1. This primary has not committed an in-sync set yet.
+ *   2. A backup in the rule does not cover the frame yet (`ruleOf`).
+ *   3. That backup lags (`whyLagging`), and no in-sync set without it is committed yet.
+ *   4. No such set can be proposed, because too few other backups are in sync (`maySettle`). A resync is
+ *      then in progress.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember } from '../guest/in-sync.js';
@@ -28,7 +31,10 @@ function reliedOn(peer: NodeId, backup: Backup): Relied[] {
   return [{ peer, since, covered }];
 }
 
-/** `named`: the backups of every set that this primary has proposed, from its last committed one on; null: none is committed. */
+/**
+ * Computes the output commit rule. `named` lists the backups in this primary's last committed in-sync set,
+ * and in every set that it has proposed since; null: it has not committed a set yet.
+ */
 export function ruleOf(backups: Backups, named: readonly NodeId[] | null): Rule {
   if (named === null) return { alone: false, relied: [] };
   const relied = [...backups].flatMap(([peer, backup]) => reliedOn(peer, backup));
@@ -48,11 +54,12 @@ export function isSameRule(one: Rule, other: Rule): boolean {
   );
 }
 
+/** For how long the oldest held output has waited; 0: no output is held. */
 export function heldMs({ now, progress }: BackupsFacts): Milliseconds {
   return now - (progress.heldSince ?? now);
 }
 
-/** It catches up by itself, and needs no resync. */
+/** Whether the backup catches up by itself, and so needs no resync. */
 export function catchesUp(peer: NodeId, backup: Backup, { progress }: BackupsFacts): boolean {
   if (backup.state === 'out' || backup.state === 'joining') return false;
   if (backup.loaded.kind === 'passive') return hasMember(progress.stream.fed, peer);
@@ -60,14 +67,14 @@ export function catchesUp(peer: NodeId, backup: Backup, { progress }: BackupsFac
 }
 
 export interface Evidence {
-  /** The data plane's progress refers to the newest rule. */
+  /** The data plane has applied the newest rule, so its progress figures refer to that rule. */
   readonly current: boolean;
   readonly reachableAt: Milliseconds;
-  /** Enough others are in sync. */
+  /** Enough other backups are in sync to do without this one. */
   readonly spare: boolean;
 }
 
-/** Why the next set should not name this member; null: it should. */
+/** Returns why the next in-sync set should omit this member, or null if it should stay. */
 export function whyLagging(
   peer: NodeId,
   member: Member,
@@ -80,40 +87,45 @@ export function whyLagging(
   if (kind !== 'active' && !catchesUp(peer, member, facts)) return 'it has left the checkpoint stream';
   if (kind === 'active' && evidence.current && hasMember(progress.heldDiffering, peer))
     return "its guest's output differs";
-  // A guest that has just been loaded has yet to produce what was held meanwhile.
+  // An active guest that has just loaded a checkpoint needs time to produce the output that was held during
+  // its resync.
   const graceMs = evidence.spare ? bounds.streamLateMs : bounds.comparedLateMs;
   const isNew = kind === 'active' && member.incoming === null && now - at <= graceMs;
   if (isSlow(lagOf(peer, facts)) && !isNew) return 'it is slow';
   const report = facts.peers.find(({ node }) => node === peer);
-  // A reconnect changes nothing about the guest.
+  // A reconnect does not affect the member's guest, so a short disconnection is tolerated.
   if (report?.reachable !== true) {
     const patienceMs = progress.heldSince === null ? bounds.releaseAloneMs : bounds.comparedAwayMs;
     return now - Math.max(evidence.reachableAt, at) <= patienceMs ? null : 'it is unreachable';
   }
-  // Reports from before its resync may still arrive.
+  // Reports that the member sent before its resync may still arrive, so its report is not trusted yet.
   if (now - at <= bounds.comparedLateMs) return null;
   if (sessions.some((one) => one.peer === peer) && !report.whole) return 'it is being resynced';
   return report.whole && report.syncOp === since ? null : 'it has another guest, or none';
 }
 
-/** Backups that have a guest, and that no other work reserves. */
+/** The reachable backups that have a running guest, except those that the plan spares for other work. */
 export function candidatesOf({ peers, plan }: BackupsFacts): NodeId[] {
   return peers
     .filter(({ node, reachable, ready }) => reachable && ready && !plan.spared.includes(node))
     .map(({ node }) => node);
 }
 
-/** How many backups a set should name. */
+/** How many backups the in-sync set should name. */
 export function neededOf(facts: BackupsFacts): number {
   return Math.max(facts.plan.least, Math.min(facts.wanted, Math.max(candidatesOf(facts).length, 1)));
 }
 
+/** Whether output has been held for so long that the primary should stop waiting for missing backups. */
 export function hasWaitedLong(facts: BackupsFacts): boolean {
-  // Without another guest there is no resync to wait for.
+  // If no backup has a guest, there is no short resync to wait for, so the shorter limit applies.
   return heldMs(facts) > (candidatesOf(facts).length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs);
 }
 
-/** Every backup that could join the set has all its memory compared first, which takes seconds for each GiB. */
+/**
+ * Whether it is pointless to keep holding output: every backup that could join the in-sync set must first
+ * have all of its memory compared, which takes seconds per GiB.
+ */
 export function isWaitFutile(backups: Backups, facts: BackupsFacts): boolean {
   const missing = candidatesOf(facts).filter((peer) => backups.get(peer)?.state !== 'in-sync');
   const comparesAll = (peer: NodeId): boolean =>
@@ -121,7 +133,10 @@ export function isWaitFutile(backups: Backups, facts: BackupsFacts): boolean {
   return isSlow(heldMs(facts)) && missing.length > 0 && missing.every(comparesAll);
 }
 
-/** Whether a set of `inSync` backups will do. Fewer than are needed do only after failures, and never fewer than `plan.least`. */
+/**
+ * Whether an in-sync set with `inSync` backups may be proposed. A set with fewer than `neededOf` is accepted
+ * only after failures, when no other backup is about to join, and never with fewer than `plan.least`.
+ */
 export function maySettle(
   inSync: number,
   backups: Backups,
@@ -129,10 +144,10 @@ export function maySettle(
   facts: BackupsFacts,
 ): boolean {
   if (inSync >= neededOf(facts)) return true;
-  const isComing = ([peer, backup]: [NodeId, Backup]): boolean =>
+  const isAboutToJoin = ([peer, backup]: [NodeId, Backup]): boolean =>
     incomingOf(backup) === null
       ? backup.state === 'returning' && backup.loaded.kind === 'active'
       : isAwaited(backup) || facts.plan.healthy.includes(peer);
-  const resyncs = [...backups].some(isComing);
-  return (needsNoWait || hasWaitedLong(facts)) && !resyncs && inSync >= facts.plan.least;
+  const anyAboutToJoin = [...backups].some(isAboutToJoin);
+  return (needsNoWait || hasWaitedLong(facts)) && !anyAboutToJoin && inSync >= facts.plan.least;
 }

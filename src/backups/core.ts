@@ -1,8 +1,12 @@
 /**
- * A primary's backups, as a pure core: which of them the in-sync set names, what output waits for, and who needs a resync.
+ * The pure core with which a primary manages its backups. It decides which backups are in the in-sync set,
+ * which ones output waits for, and which ones need a resync.
  *
- * backup.ts has the states of one backup, commit.ts the rules, set-entries.ts the log entries, and session-queue.ts starts
- * the resyncs. The rule for output widens before a set is proposed, and narrows only when one is committed.
+ * backup.ts has the states of one backup, commit.ts the output commit rule, and set-entries.ts the in-sync
+ * entries of the log. session-queue.ts schedules the resyncs.
+ *
+ * Invariant: a backup is added to the rule before a set that names it is proposed, and is removed from the
+ * rule only after a set without it is committed.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember } from '../guest/in-sync.js';
@@ -32,15 +36,18 @@ import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, 
 const out: Backup = { state: 'out' };
 
 export class BackupsCore {
-  /** Sees each transition. */
+  /** Called on each transition, so that tests can check the sequence against the model. */
   trace: (transition: Transition, peer: NodeId, to: Backup) => void = () => undefined;
   private readonly self: NodeId;
   private readonly entries = new SetEntries();
   private readonly backups = new Map<NodeId, Backup>();
   private readonly reachableAt = new Map<NodeId, Milliseconds>();
-  /** The view in which this replica serves; null: it does not. */
+  /** The view in which this replica serves as the primary; null: it does not serve. */
   private view: View | null = null;
-  /** As `ruleOf` takes it. */
+  /**
+   * The backups in this primary's last committed in-sync set, and in every set that it has proposed since;
+   * null: it has not committed a set yet.
+   */
   private named: readonly NodeId[] | null = null;
   private rule: Rule | null = null;
   private ruleNumber = 0;
@@ -51,7 +58,9 @@ export class BackupsCore {
     this.self = self;
   }
 
-  /** The in-sync set that may be committed at any moment; null: none. */
+  /**
+   * Returns the in-sync set that is proposed and may be committed at any moment, or null if there is none.
+   */
   pending(committed: CommittedSet | null): readonly NodeId[] | null {
     return this.entries.pending(committed);
   }
@@ -90,7 +99,8 @@ export class BackupsCore {
 
   private captured({ session, peer, op, passive }: Capture): void {
     const backup = this.of(peer);
-    // Earlier output waits for this state only if it may come to rely on this backup.
+    // Output from before the capture waits for this checkpoint only if it may come to rely on this backup: if
+    // the backup is in the in-sync set, or if no set is committed yet.
     const covered = isMember(backup) ? backup.loaded.covered : this.named === null ? 0 : null;
     const incoming = { session, since: op, covered, passive };
     if (!isMember(backup)) return this.move('capture', peer, { state: 'joining', incoming, awaited: true });
@@ -134,16 +144,21 @@ export class BackupsCore {
       const session = incomingOf(backup)?.session;
       if (session !== undefined && !facts.sessions.some((one) => one.session === session)) this.abort(peer);
     }
-    for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
+    for (const [peer, backup] of this.backups) if (isMember(backup)) this.updateMember(peer, backup, facts);
     this.resume(facts);
     this.updateReturning(facts);
     this.limitWaiting(facts);
-    this.settle(facts);
+    this.updateInSyncSet(facts);
     this.publishRule();
     this.requestResync(facts);
   }
 
-  /** The members of the last set cover all that has left, as this guest does. One that has handed over will follow in a moment. */
+  /**
+   * Resets the state when the view changes or this replica does not serve. A new primary inherits the active
+   * backups of the last in-sync set: like its own guest, they cover all released output. A recently seen
+   * member counts even if it does not follow this view yet, because a primary that has just handed over will
+   * follow in a moment.
+   */
   private begin(serves: boolean, { view, committed, unlogged, peers, recentlySeen }: BackupsFacts): void {
     this.view = serves ? view : null;
     this.entries.begin(view);
@@ -158,7 +173,10 @@ export class BackupsCore {
     }
   }
 
-  /** A member that was away may have missed the set's entry. */
+  /**
+   * Records when each peer was last reachable. If a member of the in-sync set reconnects, the set's entry is
+   * repeated, because that member may have missed it.
+   */
   private noteReachable(tickedAt: Milliseconds, { now, peers, committed }: BackupsFacts): void {
     for (const { node, reachable } of peers) {
       const wasAway = (this.reachableAt.get(node) ?? -Infinity) < tickedAt;
@@ -176,7 +194,10 @@ export class BackupsCore {
     return this.peersIn('in-sync').filter((other) => other !== peer).length >= neededOf(facts);
   }
 
-  /** An active member that is merely slow needs no resync while output can leave without it. */
+  /**
+   * Whether an active backup can be left to catch up without a resync: it is merely slow, its output has not
+   * differed, and enough other backups are in sync.
+   */
   private mayCatchUp(peer: NodeId, facts: BackupsFacts): boolean {
     const backup = this.of(peer);
     const executes = isMember(backup) && backup.loaded.kind === 'active' && backup.incoming === null;
@@ -184,7 +205,8 @@ export class BackupsCore {
     return agrees && isSlow(lagOf(peer, facts)) && this.isSpare(peer, facts);
   }
 
-  private judge(peer: NodeId, member: Member, facts: BackupsFacts): void {
+  /** Marks an in-sync backup as `leaving` if it lags, and takes that back if it has recovered. */
+  private updateMember(peer: NodeId, member: Member, facts: BackupsFacts): void {
     const current = facts.progress.heldRule === this.ruleNumber;
     const reachableAt = this.reachableAt.get(peer) ?? 0;
     const spare = this.isSpare(peer, facts);
@@ -196,6 +218,7 @@ export class BackupsCore {
     this.effects.push({ type: 'lagging', peer, why });
   }
 
+  /** After a failover, picks up the passive backups that follow this primary's stream without a resync. */
   private resume({ now, peers, sessions, progress: { stream } }: BackupsFacts): void {
     for (const { node } of peers) {
       const isIdle = this.of(node).state === 'out' && !sessions.some(({ peer }) => peer === node);
@@ -222,7 +245,7 @@ export class BackupsCore {
     }
   }
 
-  /** Output stops waiting for a resync that it can do without, or whose target has failed. */
+  /** Stops holding output for a slow resync that output can do without, or whose target has failed. */
   private limitWaiting(facts: BackupsFacts): void {
     const inSync = this.peersIn('in-sync');
     const idle = inSync.filter((peer) => incomingOf(this.of(peer)) === null);
@@ -239,8 +262,11 @@ export class BackupsCore {
     }
   }
 
-  /** Proposes the backups that are in sync as the set. Once that is committed, output stops waiting for those that are leaving. */
-  private settle(facts: BackupsFacts): void {
+  /**
+   * Proposes the backups that are now in sync as the in-sync set. Once that set is committed, output stops
+   * waiting for the `leaving` backups.
+   */
+  private updateInSyncSet(facts: BackupsFacts): void {
     const inSync = this.peersIn('in-sync');
     const wasAlone = this.named?.length === 0 && ![...this.backups.values()].some(isMember);
     const needsNoWait = wasAlone || (this.named === null && isWaitFutile(this.backups, facts));
@@ -268,23 +294,25 @@ export class BackupsCore {
     const stuck = others.filter(
       (peer) => !catchesUp(peer, this.of(peer), facts) && !this.mayCatchUp(peer, facts),
     );
-    // A session that nobody waits for can become one that output waits for.
+    // The target of a background resync (`turn`) is still a candidate: a request upgrades that resync to one
+    // that output waits for.
     const idle = stuck.filter((peer) => !sessions.some((one) => one.peer === peer && one.reason !== 'turn'));
-    const ask = (cause: 'output' | 'spare', candidates: readonly NodeId[]): void => {
+    const request = (cause: 'output' | 'spare', candidates: readonly NodeId[]): void => {
       if (candidates.length > 0) this.effects.push({ type: 'resync', cause, candidates });
     };
     if (inSync.length + others.length - stuck.length >= neededOf(facts)) {
       const isReserved = (peer: NodeId): boolean =>
         peers.some(({ node, reserved }) => node === peer && reserved);
-      return ask('spare', sessions.length > 0 ? [] : idle.filter((peer) => !isReserved(peer)));
+      return request('spare', sessions.length > 0 ? [] : idle.filter((peer) => !isReserved(peer)));
     }
-    // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
+    // Wait for a recent resync that is on schedule. If it takes long, try another backup in parallel. The
+    // resync of a member of the in-sync set never waits for that of a backup outside the set.
     const recent = sessions.filter(
       ({ reason, startedAt, lagMs }) =>
         isBrief(reason) && !isSlow(lagMs) && now - startedAt < bounds.releaseAloneMs,
     );
     const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
     if (!recent.some(({ peer }) => isNamed(peer)))
-      ask('output', recent.length > 0 ? idle.filter(isNamed) : idle);
+      request('output', recent.length > 0 ? idle.filter(isNamed) : idle);
   }
 }

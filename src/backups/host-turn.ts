@@ -1,9 +1,10 @@
 /**
- * One replica's place among the resyncs of its host. Pure: what it wants and the tickets of other VMs in, its ticket out.
+ * Makes the resyncs of different VMs on one host take turns. `HostTurn` is pure: from what this replica wants
+ * to do and the tickets of the other VMs, it computes this replica's ticket.
  *
- * A resync starts when no ticket is ahead of its own. Nothing is locked, and every ticket loses its force after a while.
- * A target gets its host's turn to receive before its source asks for a turn to send, and a sender waits for no receiver's
- * ticket. So hosts cannot wait for each other in a cycle.
+ * A resync starts when no other ticket is ahead of its own. There are no locks, and every ticket expires. A
+ * target gets its host's turn to receive before its source requests a turn to send, and a sender never waits
+ * for a receiver's ticket. So hosts cannot deadlock.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -11,7 +12,10 @@ import type { Ticket } from '../ports/turn-board.js';
 
 export type Want = Omit<Ticket, 'since'>;
 
-/** A VM does not wait for one with more backups, not even for its running resync. */
+/**
+ * Whether `own` must wait for `other`. A VM never waits for the resync of a VM that has more backups in sync,
+ * even if that resync is already running.
+ */
 function isAhead(other: Ticket, own: Ticket, now: Milliseconds): boolean {
   if (other.kind === 'failover') return now - other.since < bounds.turnFailoverMs;
   if (other.kind !== own.kind || other.backups > own.backups) return false;
@@ -20,12 +24,15 @@ function isAhead(other: Ticket, own: Ticket, now: Milliseconds): boolean {
 }
 
 export class HostTurn {
-  /** To be posted. */
+  /** The ticket that the caller must post on the host's `TurnBoard`. */
   ticket: Ticket | null = null;
   granted = false;
   private wanted: Ticket | null = null;
   private unusedSince: Milliseconds = 0;
-  /** After a turn that it has not used, or whose resync has failed, a replica lets all others go first, unless its VM loses a backup. */
+  /**
+   * After an unused turn or a failed resync, this replica lets all others go first until `until`. The
+   * back-off does not apply while its VM has fewer than `backups` backups in sync.
+   */
   private backOff = { until: -Infinity, ms: 0, backups: 0 };
 
   step(now: Milliseconds, want: Want | null, others: readonly Ticket[]): void {

@@ -1,11 +1,16 @@
 /**
- * The one measure of a slow backup. Its lag is for how long it has lacked something that output could have had without it:
+ * The single definition of a slow backup. A backup's lag is the time for which it has lacked something that
+ * output could have got from other backups:
  *
- *   an epoch    since f others held it, plus an allowance for its size (native/plane/stream/stream_feed.h)
- *   output      since f others covered it, or since a resync would have (native/plane/output/output_commit.h)
- *   a resync    since that of another backup would have been done (src/transfer/source.ts)
+ *   It lacks     The lag counts from
+ *   an epoch     when f other backups held it, plus an allowance for its size
+ *                (native/plane/stream/stream_feed.h)
+ *   output       when f other backups covered it, or when a resync would have covered it
+ *                (native/plane/output/output_commit.h)
+ *   its resync   when a resync of another backup would have completed (src/transfer/source.ts)
  *
- * A slow backup leaves the in-sync set. It returns when it has not been slow for `streamReturnMs`, or when it is needed.
+ * A slow backup leaves the in-sync set. It rejoins when it has kept up for `bounds.streamReturnMs`, or as
+ * soon as it is needed.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';

@@ -1,11 +1,13 @@
 /**
- * Whether backups execute the log or receive checkpoints. The cost of either way is how long output is held.
+ * Chooses between active backups, which execute the logged input, and passive backups, which receive
+ * checkpoints. The cost of a mode is the mean time for which output is held.
  *
- * Most services are not deterministic, so backups begin passive. What active ones cost cannot be measured meanwhile: they
- * are tried, and less often after each trial that fails. Active backups that come to cost more are passive within a second.
+ * Most services are not deterministic, so backups start passive. The cost of active backups can only be
+ * measured by running them, so the policy runs trials, less often after each failed one. Active backups that
+ * become more expensive are made passive within a second.
  *
- * A trial begins with one backup, the canary, while f others stay passive. If its guest is slow or diverges, output leaves
- * without it, so clients wait for no resync.
+ * A trial starts with one active backup, the canary, while f others stay passive. If the canary is slow or
+ * diverges, output is released without it, so no client waits for a resync.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import type { BackupSetting } from '../lib/release-mode.js';
@@ -14,18 +16,24 @@ import { mebibyte } from '../lib/disks.js';
 
 export interface BackupPolicyOptions {
   readonly initial: 'active' | 'passive';
-  /** Hold times are averaged over so long. */
+  /** The length of one measurement window, over which hold times are averaged. */
   readonly windowMs: Milliseconds;
-  /** What passive backups are taken to cost until that is measured. */
+  /** The hold time that is assumed for passive backups until it has been measured. */
   readonly assumedMs: Milliseconds;
-  /** A trial lets the backups' caches warm up for so many windows, and measures for as many. */
+  /** A trial lets the backups' caches warm up for this many windows, and then measures for as many again. */
   readonly trialWindows: number;
-  /** Time with output until active backups are tried. Doubles up to the second. */
+  /** The time with output before a trial starts. It doubles after each failed trial, up to `trialMaxMs`. */
   readonly trialMinMs: Milliseconds;
   readonly trialMaxMs: Milliseconds;
-  /** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
+  /**
+   * No trial starts while the guest writes faster than this, or soon afterwards, because the resync of an
+   * active backup reads everything that was written since its previous resync.
+   */
   readonly trialWriteMiBPerMs: number;
-  /** Nor below this output rate: a guest on every host would cost more than the few checkpoints. */
+  /**
+   * No trial starts below this output rate: running a guest on every host would cost more than the few
+   * checkpoints do.
+   */
   readonly trialFramesPerMs: number;
 }
 
@@ -41,64 +49,76 @@ export const defaultBackupPolicy: BackupPolicyOptions = {
 };
 
 export type BackupObstacle =
-  /** The QEMU in use takes no checkpoints. */
+  /** The QEMU in use does not support the checkpoint stream. */
   | 'unsupported'
   /** A member runs a release without passive backups. */
   | 'older-member';
 
-/** `initial`: nothing is measured yet. `inherited`: the previous primary had chosen so. */
+/** `initial`: nothing has been measured yet. `inherited`: the previous primary had chosen this mode. */
 type CommonReason = 'configured' | 'cheaper' | 'initial' | 'inherited';
 
 export type BackupMode =
   | { readonly mode: 'active'; readonly reason: CommonReason | 'trial' | BackupObstacle }
   | { readonly mode: 'passive'; readonly reason: CommonReason };
 
-/** `needed`: fewer than f other backups are passive and in sync. */
+/**
+ * The state of the canary. `needed`: protection depends on it, because fewer than f other backups are passive
+ * and in sync.
+ */
 export type CanaryState = 'needed' | 'in-sync' | 'behind' | 'diverged';
 
 export interface CostSample {
   readonly now: Milliseconds;
-  /** Running totals: frames that have left, and how long they were held. */
+  /** Running totals: the number of released frames, and the sum of their hold times. */
   readonly frames: number;
   readonly heldMs: Milliseconds;
   /** Running total of the disk extents that the guest has written, in MiB. */
   readonly diskMiB: number;
-  /** Running totals of the checkpoint stream: its dirty pages, and what it has sent for them. */
+  /** Running totals of the checkpoint stream: dirty pages, and the bytes that were sent for them. */
   readonly pages: number;
   readonly bytes: number;
-  /** Backups are joining or changing their kind, so the hold time says nothing of either. */
+  /** Backups are joining or switching modes, so the hold time is representative of neither mode. */
   readonly unsettled: boolean;
   readonly canary: CanaryState;
   readonly obstacle: BackupObstacle | null;
 }
 
-/** Active backups are given up when so many of the last windows with output cost so much more. */
+/**
+ * Active backups are too costly if, in `windows` of the last `of` windows with output, the hold time exceeds
+ * `factor` times that of passive backups. `factorInWarmUp` applies until a trial starts to measure.
+ */
 const costly = { windows: 3, of: 5, factor: 1.25, factorInWarmUp: 5 } as const;
-/** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
+/**
+ * A trial fails if the output rate falls below this share of the rate with passive backups. Active backups
+ * may take CPU time from the primary.
+ */
 const rateKept = 0.9;
-/** The canary may be out of sync for so many times `trialWindows`. */
+/** A trial fails if the canary is out of sync for more than this multiple of `trialWindows`. */
 const canaryPatience = 4;
-/** Of what is written beyond `trialWriteMiBPerMs`. */
+/**
+ * Limits on `excessMiB`. No trial starts above `toleratedMiB`. The count is capped at `rememberedMiB`, so
+ * that a burst of writes is soon forgotten.
+ */
 const writes = { toleratedMiB: 16, rememberedMiB: 64 } as const;
-/** The weight of one window in the cost of passive backups. */
+/** The weight of one window in the moving averages for passive backups. */
 const smoothing = 1 / 8;
 
 export class BackupModePolicy {
   private readonly setting: BackupSetting;
   private readonly options: BackupPolicyOptions;
   private chosen: BackupMode;
-  /** With output, since the mode was chosen. */
+  /** The number of windows with output since the mode was chosen. */
   private windows = 0;
-  /** Frames per ms: smoothed while backups were passive, and the mean of a trial. */
+  /** Output rates in frames per ms: the moving average with passive backups, and the mean during a trial. */
   private passiveRate = 0;
   private trialRate = 0;
-  /** The windows in which it was out of sync; null: no trial is at that stage. */
+  /** The number of windows in which the canary was out of sync; null: no trial is in its canary stage. */
   private canaryBehind: number | null = null;
   private obstacle: BackupObstacle | null = null;
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
   private recent: readonly boolean[] = [];
-  /** What the guest has written beyond `trialWriteMiBPerMs`. */
+  /** How much the guest has recently written in excess of `trialWriteMiBPerMs`. */
   private excessMiB = 0;
   private last: CostSample | null = null;
   private passiveMs: Milliseconds;
@@ -116,22 +136,25 @@ export class BackupModePolicy {
   }
 
   get current(): BackupMode {
-    const barred = this.obstacle !== null && this.setting !== 'active';
-    return barred ? { mode: 'active', reason: this.obstacle! } : this.chosen;
+    const isPassiveImpossible = this.obstacle !== null && this.setting !== 'active';
+    return isPassiveImpossible ? { mode: 'active', reason: this.obstacle! } : this.chosen;
   }
 
-  /** Of the backups, only the canary is to be active. */
+  /** Whether a trial is in its first stage, in which the canary is the only active backup. */
   get triesCanary(): boolean {
     return this.canaryBehind !== null && this.obstacle === null;
   }
 
-  /** Active backups have proved cheaper, here or under an earlier primary. */
+  /** Whether active backups have proved cheaper, under this primary or an earlier one. */
   get choseActive(): boolean {
     const { mode, reason } = this.chosen;
     return mode === 'active' && (reason === 'cheaper' || reason === 'inherited');
   }
 
-  /** This replica has become the primary. `before`: what the previous one had chosen; null: no guest runs. */
+  /**
+   * Called when this replica becomes the primary. `before` is the mode that the previous primary had chosen;
+   * null: no guest is running.
+   */
   lead(before: BackupMode['mode'] | null): void {
     if (this.setting === 'auto' && before !== null) this.choose({ mode: before, reason: 'inherited' });
   }
@@ -141,7 +164,7 @@ export class BackupModePolicy {
     this.obstacle = sample.obstacle;
     if (this.setting !== 'auto') return;
     this.countWrites(sample);
-    if (this.triesCanary && ['needed', 'diverged'].includes(sample.canary)) this.giveUpActive();
+    if (this.triesCanary && ['needed', 'diverged'].includes(sample.canary)) this.revertToPassive();
     const skipped = sample.unsettled || sample.obstacle !== null;
     if (!skipped && window !== null && sample.now - window.now < this.options.windowMs) return;
     this.window = skipped ? null : sample;
@@ -149,18 +172,19 @@ export class BackupModePolicy {
     const frames = sample.frames - window.frames;
     const [meanMs, rate] = [(sample.heldMs - window.heldMs) / frames, frames / (sample.now - window.now)];
     if (this.canaryBehind !== null && sample.canary === 'behind') {
-      if (++this.canaryBehind > canaryPatience * this.options.trialWindows) this.giveUpActive();
+      if (++this.canaryBehind > canaryPatience * this.options.trialWindows) this.revertToPassive();
       return;
     }
     this.windows++;
     if (this.chosen.mode === 'passive') this.judgePassive(meanMs, rate, sample.canary);
     else if (this.chosen.reason === 'trial') this.judgeTrial(meanMs, rate);
-    else if (this.isCostly(meanMs, costly.factor)) this.giveUpActive();
+    else if (this.isCostly(meanMs, costly.factor)) this.revertToPassive();
   }
 
   private countWrites(sample: CostSample): void {
     const last = this.last ?? sample;
-    // A service rewrites a few words of the same pages. Memory counts as far as more than half of its pages' bytes are new.
+    // A typical service rewrites a few words of the same pages, which does not count as new data. So only the
+    // bytes beyond half of the dirty pages' size are counted.
     const newBytes = sample.bytes - last.bytes - ((sample.pages - last.pages) * bounds.guestPageBytes) / 2;
     const written = sample.diskMiB - last.diskMiB + Math.max(newBytes, 0) / mebibyte;
     const more = written - (sample.now - last.now) * this.options.trialWriteMiBPerMs;
@@ -169,7 +193,7 @@ export class BackupModePolicy {
   }
 
   private judgePassive(meanMs: Milliseconds, rate: number, canary: CanaryState): void {
-    // One stall must not make active backups look cheap for good.
+    // Each sample is capped, so that one stall does not make active backups look cheap for a long time.
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
     this.passiveRate += smoothing * (rate - this.passiveRate);
     const isDue = this.windows * this.options.windowMs >= this.trialAfterMs;
@@ -181,12 +205,14 @@ export class BackupModePolicy {
 
   private judgeTrial(meanMs: Milliseconds, rate: number): void {
     const { trialWindows } = this.options;
-    // Beside the canary, output pays for both kinds of backup, so its cost says little about active ones.
+    // In the canary stage output waits for both kinds of backup, so the hold time is no good measure of
+    // active backups alone.
     const measures = this.windows > trialWindows && !this.triesCanary;
-    if (this.isCostly(meanMs, measures ? costly.factor : costly.factorInWarmUp)) return this.giveUpActive();
+    if (this.isCostly(meanMs, measures ? costly.factor : costly.factorInWarmUp))
+      return this.revertToPassive();
     if (measures) this.trialRate += rate / trialWindows;
     if (this.windows < 2 * trialWindows) return;
-    if (measures && this.trialRate < rateKept * this.passiveRate) return this.giveUpActive();
+    if (measures && this.trialRate < rateKept * this.passiveRate) return this.revertToPassive();
     this.choose({ mode: 'active', reason: measures ? 'cheaper' : 'trial' });
   }
 
@@ -195,7 +221,7 @@ export class BackupModePolicy {
     return this.recent.filter(Boolean).length >= costly.windows;
   }
 
-  private giveUpActive(): void {
+  private revertToPassive(): void {
     const { windowMs, trialMinMs, trialMaxMs } = this.options;
     const lasted = this.windows * windowMs >= trialMinMs;
     this.trialAfterMs = lasted ? trialMinMs : Math.min(2 * this.trialAfterMs, trialMaxMs);

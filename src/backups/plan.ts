@@ -1,21 +1,27 @@
 /**
- * Which backups output relies on, and how few it may make do with. Only a failure costs protection: however long a
- * checkpoint takes under load, output waits for it while the member that receives it is healthy.
+ * Decides which backups output relies on, and the fewest with which output may be released. Only a failure
+ * reduces protection, never load: however long a checkpoint takes, output waits for it as long as the backup
+ * that receives it is healthy.
  */
 import type { NodeId } from '../consensus/types.js';
 
 export type Availability =
-  /** It takes a checkpoint at the cost of what has changed. */
+  /** The backup can take a checkpoint now, and only the changes have to be sent. */
   | 'available'
-  /** It could, at the expense of other work: a backup, a verification, a planned stop. Or it is not ready to serve. */
+  /**
+   * The backup could take a checkpoint, but that would disturb other work: `falcon backup`, a verification or
+   * a planned stop. A backup that has a fault counts as reserved too.
+   */
   | 'reserved'
-  /** Its whole disks are being compared, which no client can wait for. */
+  /**
+   * The backup is in its initial sync, or all of its disks are being compared. No client can wait so long.
+   */
   | 'resyncing'
-  /** It is silent, has no guest, or its checkpoints keep failing. */
+  /** The backup is unreachable, has no guest, or its checkpoints keep failing. */
   | 'failed';
 
 export interface BackupFacts {
-  /** f, of 2f+1 members. */
+  /** The number of backups that full protection needs: f, of 2f+1 members. */
   readonly wanted: number;
   readonly whenUnprotected: 'serve' | 'hold';
   /** The committed in-sync set. */
@@ -24,22 +30,22 @@ export interface BackupFacts {
 }
 
 export interface BackupPlan {
-  /** Healthy, and left alone because enough others can stand in. */
+  /** Healthy backups that are busy, and get no checkpoints for output because enough others are available. */
   readonly spared: readonly NodeId[];
-  /** A checkpoint that is on its way to one of these is worth waiting for. */
+  /** The backups that have not failed. Output waits for a checkpoint that is being sent to one of them. */
   readonly healthy: readonly NodeId[];
-  /** Output never leaves with fewer in-sync backups. */
+  /** Output is never released with fewer in-sync backups than this. */
   readonly least: number;
 }
 
 export function planBackups({ wanted, whenUnprotected, inSync, backups }: BackupFacts): BackupPlan {
-  const those = (...kinds: Availability[]): NodeId[] =>
+  const nodesThatAre = (...kinds: Availability[]): NodeId[] =>
     backups.filter(({ availability }) => kinds.includes(availability)).map(({ node }) => node);
-  const healthy = those('available', 'reserved', 'resyncing');
+  const healthy = nodesThatAre('available', 'reserved', 'resyncing');
   const survivors = healthy.filter((node) => inSync.includes(node));
-  const least = Math.min(wanted, survivors.length, those('available', 'reserved').length);
+  const least = Math.min(wanted, survivors.length, nodesThatAre('available', 'reserved').length);
   return {
-    spared: those('available').length >= wanted ? those('reserved', 'resyncing') : [],
+    spared: nodesThatAre('available').length >= wanted ? nodesThatAre('reserved', 'resyncing') : [],
     healthy,
     least: whenUnprotected === 'hold' ? Math.max(1, least) : least,
   };

@@ -1,4 +1,7 @@
-/** How a backup that output has left without gets back into the in-sync set, without delaying clients. */
+/**
+ * How a `returning` backup rejoins the in-sync set without delaying clients. Such a backup is behind because
+ * output was released without it.
+ */
 import type { NodeId } from '../consensus/types.js';
 import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
@@ -8,9 +11,9 @@ import { isSlow, lagOf } from './lag.js';
 import type { BackupsFacts } from './types.js';
 
 export interface Need {
-  /** Too few others are in sync. */
+  /** Too few other backups are in sync, so this one is needed now. */
   readonly urgent: boolean;
-  /** The data plane's progress refers to the newest rule. */
+  /** The data plane has applied the newest rule, so its progress figures refer to that rule. */
   readonly current: boolean;
 }
 
@@ -26,8 +29,11 @@ function mayCatchUp(peer: NodeId, facts: BackupsFacts): boolean {
   );
 }
 
-/** Output first waits for it again. It is in sync once it covers all that has left. */
-function approach(backup: Returning, coversAll: boolean, need: Need, { now }: BackupsFacts): Step {
+/**
+ * A backup that keeps up rejoins in two steps. First output waits for it again (`expect`). It is then in sync
+ * as soon as it covers all released output (`rejoin`).
+ */
+function stepTowardRejoin(backup: Returning, coversAll: boolean, need: Need, { now }: BackupsFacts): Step {
   if (backup.awaited) return need.current && coversAll ? 'rejoin' : null;
   return need.urgent || now >= backup.dueAt ? 'expect' : null;
 }
@@ -36,7 +42,7 @@ function stepOfPassive(peer: NodeId, backup: Returning, need: Need, facts: Backu
   const { fed, current } = facts.progress.stream;
   if (!hasMember(fed, peer)) return 'abort';
   if (!candidatesOf(facts).includes(peer) || (isSlow(lagOf(peer, facts)) && !need.urgent)) return 'defer';
-  return approach(backup, hasMember(current, peer), need, facts);
+  return stepTowardRejoin(backup, hasMember(current, peer), need, facts);
 }
 
 function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
@@ -45,16 +51,19 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
   if (!mayCatchUp(peer, facts)) return 'abort';
   if (!need.current) return null;
   if (!hasMember(fed, peer)) return 'abort';
-  const isSame = facts.peers.some(({ node, whole, syncOp }) => node === peer && whole && syncOp === since);
+  const hasSameGuest = facts.peers.some(
+    ({ node, whole, syncOp }) => node === peer && whole && syncOp === since,
+  );
   const isOverdue = backup.awaited && facts.now - backup.dueAt > bounds.comparedLateMs;
   if (isOverdue && !hasMember(current, peer)) return 'abort';
-  if (isSame && !isSlow(lagOf(peer, facts))) return approach(backup, hasMember(current, peer), need, facts);
+  if (hasSameGuest && !isSlow(lagOf(peer, facts)))
+    return stepTowardRejoin(backup, hasMember(current, peer), need, facts);
   return facts.now - at > (need.urgent ? bounds.comparedLateMs : bounds.outputHealWaitMaxMs)
     ? 'abort'
     : 'defer';
 }
 
-/** The transition that is due; null: none. */
+/** Returns the transition that is due for a returning backup, or null if none is. */
 export function stepOfReturning(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
   return (backup.loaded.kind === 'passive' ? stepOfPassive : stepOfActive)(peer, backup, need, facts);
 }

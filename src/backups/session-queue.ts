@@ -1,6 +1,7 @@
 /**
- * Which member gets a session next, and on which lane of the data plane. No session starts anywhere else. Those of different
- * members run side by side, so one that output waits for never queues behind an initial sync or a verification.
+ * Decides which member gets a session next, and on which lane of the data plane. Every session starts through
+ * this queue. Sessions of different members run concurrently, so a resync that output waits for never queues
+ * behind an initial sync or a verification.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -8,19 +9,25 @@ import { isSlow } from './lag.js';
 import type { Cause, PeerFacts, TransferReason } from './types.js';
 
 export interface QueueOptions {
-  /** After a resync that failed. It doubles up to the second. */
+  /** The delay after a failed resync. It doubles with each failure, up to `backOffMaxMs`. */
   readonly backOffMinMs: Milliseconds;
   readonly backOffMaxMs: Milliseconds;
-  /** At least so long after its last resync, a diverged member gets the next. */
+  /** The minimum time between a member's last resync and one that is due to divergence. */
   readonly healEveryMs: Milliseconds;
-  /** A target whose sessions fail, or that does not answer, for so long has failed. */
+  /** A target counts as failed if its sessions fail, or it does not respond, for this long. */
   readonly failingMs: Milliseconds;
 }
 
-/** As kLanes in native/plane/transfer/transfer.h. Verifications, and peers of an older protocol, use the first only. */
+/**
+ * The data plane's session slots (`kLanes` in native/plane/transfer/transfer.h). Verifications, and peers of
+ * an older protocol, use only lane 0.
+ */
 export const lanes = [0, 1, 2] as const;
 
-/** A request replaces one of the same weight or less: that session makes a checkpoint too. */
+/**
+ * A member has at most one pending request. A new request replaces one of the same or a lower weight. Nothing
+ * is lost by that, because every kind of resync delivers a checkpoint.
+ */
 const weights: Readonly<Record<TransferReason, number>> = {
   turn: 0,
   fill: 1,
@@ -36,7 +43,10 @@ export interface Slot {
   readonly reason: TransferReason;
 }
 
-/** A verification or a last sync. It waits until no resync has the first lane or its peer, and is refused at `until`. */
+/**
+ * A request for a verification or a last sync. It waits until no resync uses lane 0 or has the same peer. A
+ * verification that still waits at `until` is refused.
+ */
 export interface FirstLaneRequest {
   readonly kind: 'verify' | 'last-sync';
   readonly peer: NodeId;
@@ -48,13 +58,13 @@ export function isBlocked({ peer }: FirstLaneRequest, resyncs: readonly Slot[]):
 }
 
 export interface Pace {
-  /** For each page that the rounds looked at, sent or not. */
+  /** The time per page that the rounds examined, whether or not the page was sent. */
   readonly pageMs: Milliseconds;
-  /** From the vm-sync to the end. */
+  /** The time from the `vm-sync` entry to the end of the resync. */
   readonly closingMs: Milliseconds;
 }
 
-/** A client or an operator waits for it. */
+/** Whether a client or an operator waits for a resync of this class. */
 export function isUrgent(reason: TransferReason): boolean {
   return reason === 'asked' || reason === 'checked' || reason === 'mended';
 }
@@ -65,7 +75,7 @@ export function reasonOf(cause: Cause): TransferReason {
   return cause === 'spare' || cause === 'mode' ? 'turn' : cause;
 }
 
-/** It sends only what has changed since a recent common state. */
+/** Whether a resync of this class normally sends only the changes since a recent common checkpoint. */
 export function isBrief(reason: TransferReason): boolean {
   return reason === 'asked' || reason === 'turn';
 }
@@ -74,7 +84,10 @@ export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): num
   return lanes.filter((lane) => (anyLane || lane === 0) && !running.some((one) => one.lane === lane));
 }
 
-/** Initial syncs run side by side, and leave one lane for a checkpoint that output waits for. Other slow work takes turns. */
+/**
+ * Whether a resync of class `reason` may start now. An urgent one always may. Initial syncs run concurrently,
+ * but leave one lane free for a checkpoint that output waits for. Other non-urgent resyncs run one at a time.
+ */
 function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean {
   const slow = running.filter((one) => !isUrgent(one.reason));
   if (isUrgent(reason) || slow.length === 0) return true;
@@ -84,27 +97,29 @@ function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean
   );
 }
 
+/** What the queue keeps about one member as a target of resyncs. */
 class Target {
-  /** Of the pending request. */
+  /** The cause of the pending request; null: there is none. */
   cause: Cause | null = null;
-  /** Only output waits for that request, so another member would do as well. */
+  /** Only held output waits for the pending request, so a resync of another member would do as well. */
   forOutput = false;
-  /** The time that a page took in its last large round; 0: there was none. */
+  /** The time per page in the member's last large round; 0: there was none. */
   pageMs: Milliseconds = 0;
-  /** Of its last resync, an initial sync excepted. */
+  /** The pace of the member's last successful resync, not counting initial syncs. */
   pace: Pace = { pageMs: 0, closingMs: 0 };
-  /** Its last resync that output has waited for was slow, or a later one was. */
+  /** The last resync of this member that output waited for was slow, or a later resync was. */
   wasSlow = false;
-  /** Since its last resync: how often it was asked for because it was out of sync. */
+  /** How often a resync was requested because the member was out of sync, since its last successful one. */
   attempts = 0;
   begunAt: Milliseconds = 0;
   syncedAt: Milliseconds = -Infinity;
   /**
-   * After a failure, no resync begins before `until`. After a success it holds back only those that nobody waits for: each pauses
-   * the guest, and a client may be able to make guests diverge again at once.
+   * After a failure, no resync begins before `until`. After a success, `until` delays only the resyncs that
+   * nobody waits for: each resync pauses the guest, and a client may be able to make the guests diverge again
+   * at once.
    */
   backOff = { failed: false, until: 0, ms: 0 };
-  /** When the first and the last of a row of resyncs failed. */
+  /** The times of the first and the last failure in the current series of failed resyncs. */
   failures: { readonly first: Milliseconds; readonly last: Milliseconds } | null = null;
 
   get request(): TransferReason | null {
@@ -128,7 +143,7 @@ export class SessionQueue {
     );
   }
 
-  /** Resync requests and measurements lapse with the view. */
+  /** Discards all resync requests and measurements, which are valid for one view only. */
   beginView(): void {
     this.targets.clear();
     this.chosenAt = -Infinity;
@@ -138,7 +153,10 @@ export class SessionQueue {
     this.firstLane.push(request);
   }
 
-  /** These start at the next tick, so no resync may take their lane or peer. */
+  /**
+   * Returns the requests for lane 0 that will start at the next tick. No resync may take their lane or their
+   * peer.
+   */
   unblocked(resyncs: readonly Slot[]): FirstLaneRequest[] {
     return this.firstLane.filter((one) => !isBlocked(one, resyncs));
   }
@@ -155,18 +173,19 @@ export class SessionQueue {
     const reason = reasonOf(cause);
     if (reason !== 'turn')
       target.forOutput = cause === 'output' && (target.forOutput || (target.request ?? 'turn') === 'turn');
-    // Within a class the first caller's cause stays.
+    // If the pending request has the same class, it keeps its original cause.
     if (reason !== target.request && weights[reason] >= weights[target.request ?? 'turn'])
       target.cause = cause;
     if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.attempts++;
     if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
   }
 
-  /** Withdraws the member's request, if it has this reason. */
+  /** Withdraws the member's pending request, if that has the class `reason`. */
   cancel(peer: NodeId, reason: TransferReason): void {
     if (this.of(peer).request === reason) this.of(peer).cause = null;
   }
 
+  /** Records the time per page of a large round. */
   measured(peer: NodeId, pageMs: Milliseconds): void {
     const target = this.of(peer);
     target.pageMs = pageMs;
@@ -177,19 +196,25 @@ export class SessionQueue {
     return this.of(peer).wasSlow;
   }
 
-  /** A resync has succeeded, or another has overtaken it. A short one that nobody waited for proves nothing. */
+  /**
+   * Records the lag of a resync that has succeeded, or that another has overtaken. A fast resync that nobody
+   * waited for proves nothing, so it does not clear `wasSlow`.
+   */
   lagged({ peer, reason }: Slot, lagMs: Milliseconds): void {
     if (isSlow(lagMs) || reason === 'asked') this.of(peer).wasSlow = isSlow(lagMs);
   }
 
-  /** How long a resync of so many pages would take. */
+  /** Estimates how long a resync of `pages` pages to this peer would take. */
   expectedMs(peer: NodeId, pages: number): Milliseconds {
     const { pageMs, pace } = this.of(peer);
-    // A short resync overstates the cost of a page.
+    // A short resync overstates the cost of a page, so the last large round is used if it was faster.
     return pages * Math.min(pace.pageMs, pageMs || Infinity) + pace.closingMs;
   }
 
-  /** Makes a request that only output waits for one that nobody does. False: there is none. */
+  /**
+   * Turns a request that only held output waits for into a background request. Returns false if the member
+   * has no such request.
+   */
   demote(peer: NodeId): boolean {
     const target = this.of(peer);
     if (target.request !== 'asked' || !target.forOutput) return false;
@@ -197,7 +222,11 @@ export class SessionQueue {
     return true;
   }
 
-  /** Whom to request; null: nobody yet. A member that was asked in vain or was slow lets another go first, and the newest state needs the least. */
+  /**
+   * Picks the candidate for which to request a resync, or null if none is due yet. Members that were slow, or
+   * whose earlier requests have not succeeded, go last. Among equals the most recently resynced one wins,
+   * because it needs the least data.
+   */
   choose(candidates: readonly NodeId[], cause: 'output' | 'spare', now: Milliseconds): NodeId | null {
     if (now - this.chosenAt < bounds.releaseRetryMs) return null;
     const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
@@ -208,13 +237,13 @@ export class SessionQueue {
     return next;
   }
 
-  /** When a member that has diverged gets its resync. */
+  /** Returns the earliest time at which a diverged member may be resynced. */
   divergedDueAt(peer: NodeId): Milliseconds {
     const { backOff, syncedAt } = this.of(peer);
     return Math.max(backOff.until, syncedAt + this.options.healEveryMs);
   }
 
-  /** Picks the resync to begin now beside those that are `running`; null: none. */
+  /** Picks the resync to start now in addition to those in `running`, or null if there is none. */
   next(
     now: Milliseconds,
     peers: readonly PeerFacts[],
@@ -223,10 +252,11 @@ export class SessionQueue {
     const due = peers.filter(
       (peer) => this.isDue(peer, now) && !running.some((one) => one.peer === peer.node),
     );
-    // In turn: one that is asked for all the time does not keep others from their initial sync.
+    // Background resyncs go last. Otherwise the order is round-robin, so that a member with constant requests
+    // does not starve the initial syncs of others.
     const begunAt = ({ node }: PeerFacts): number => this.of(node).begunAt;
-    const last = ({ node }: PeerFacts): number => Number(this.of(node).request === 'turn');
-    for (const peer of due.sort((a, b) => last(a) - last(b) || begunAt(a) - begunAt(b))) {
+    const isBackground = ({ node }: PeerFacts): number => Number(this.of(node).request === 'turn');
+    for (const peer of due.sort((a, b) => isBackground(a) - isBackground(b) || begunAt(a) - begunAt(b))) {
       const target = this.of(peer.node);
       const reason = target.request ?? 'fill';
       if (!mayRunBeside(reason, running)) continue;
@@ -239,7 +269,7 @@ export class SessionQueue {
     return null;
   }
 
-  /** After a resync that has succeeded. */
+  /** Records the pace of a successful resync. */
   paced({ peer, reason }: Slot, pace: Pace): void {
     if (reason !== 'fill') this.of(peer).pace = pace;
   }
@@ -247,8 +277,10 @@ export class SessionQueue {
   succeeded({ peer, reason }: Slot, now: Milliseconds): void {
     const target = this.of(peer);
     if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.cause = null;
-    const again = target.attempts > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
-    const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;
+    const divergedAgain = target.attempts > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
+    const ms = divergedAgain
+      ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs)
+      : 0;
     target.backOff = { failed: false, until: now + ms, ms };
     target.syncedAt = now;
     target.attempts = 0;

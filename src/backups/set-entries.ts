@@ -1,4 +1,4 @@
-/** The in-sync entries that a primary proposes: one at a time, each repeated until it is committed. */
+/** Proposes a primary's in-sync entries: one at a time, and each repeatedly until it is committed. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { maskOf } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
@@ -15,7 +15,7 @@ export class SetEntries {
   private view: View = 0;
   private count = 0;
   private proposed: Proposal | null = null;
-  /** Of a committed entry that has to be repeated. */
+  /** The `count` of a committed entry that has to be repeated (see `renew`). */
   private staleCount = 0;
 
   begin(view: View): void {
@@ -23,17 +23,20 @@ export class SetEntries {
     this.proposed = null;
   }
 
-  /** The set that is proposed and not yet committed; null: none is. */
+  /** Returns the set that is proposed and not yet committed, or null if there is none. */
   pending(committed: CommittedSet | null): readonly NodeId[] | null {
-    return this.isLast(committed) ? null : (this.proposed?.entry.members ?? null);
+    return this.isLastProposed(committed) ? null : (this.proposed?.entry.members ?? null);
   }
 
-  /** A member may not know this set, and has to read it in another entry. */
+  /** Makes `become` propose the committed set again, because a member may have missed its entry. */
   renew(committed: CommittedSet | null): void {
     if (committed !== null) this.staleCount = committed.count;
   }
 
-  /** Whether these are the in-sync set, and no entry on its way will change that. If not, they are proposed. */
+  /**
+   * Returns true if `members` is the committed in-sync set, and no pending entry will change that. Otherwise
+   * works toward that: it proposes `members`, or repeats the pending entry when a retry is due.
+   */
   become(
     members: readonly NodeId[],
     { now, committed, durable }: BackupsFacts,
@@ -41,7 +44,7 @@ export class SetEntries {
   ): boolean {
     const areBootable = (set: readonly NodeId[]): boolean =>
       set.length > 1 && set.every((node) => durable.includes(node));
-    if (committed !== null && this.isLast(committed)) {
+    if (committed !== null && this.isLastProposed(committed)) {
       this.proposed = null;
       const { count, bootable = false } = committed;
       const isSame = maskOf(committed.members) === maskOf(members) && bootable === areBootable(members);
@@ -49,8 +52,9 @@ export class SetEntries {
     }
     const { proposed } = this;
     if (proposed !== null && now - proposed.at < proposed.retryMs) return false;
-    // An entry that is on its way may still be committed, so it is repeated and not replaced. It keeps its count, or
-    // no commit that takes longer than a retry would ever be of the last entry.
+    // A pending entry may still be committed, so it is repeated and not replaced. The repetition keeps its
+    // `count`. Otherwise, if commits took longer than the retry interval, the committed entry would never be
+    // the last one proposed.
     const entry = proposed?.entry ?? {
       members,
       count: ++this.count,
@@ -63,7 +67,7 @@ export class SetEntries {
     return false;
   }
 
-  private isLast(committed: CommittedSet | null): boolean {
+  private isLastProposed(committed: CommittedSet | null): boolean {
     return committed?.view === this.view && committed.count === this.count;
   }
 }

@@ -1,4 +1,4 @@
-/** The events and effects of the backups' core (core.ts), and the facts that it decides by. */
+/** The events and effects of `BackupsCore` (core.ts), and the facts on which it bases its decisions. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { InSyncEntry } from '../guest/in-sync.js';
 import type { PlaneProgress, Relied } from '../ports/data-plane.js';
@@ -8,59 +8,69 @@ import type { BackupPlan } from './plan.js';
 
 /** Why a resync is requested. Each caller has its own cause. */
 export type Cause =
-  /** The target has no guest. */
+  /** The target has no usable guest, and needs an initial sync. */
   | 'fill'
-  /** Its output differs from the primary's. */
+  /** The target's output differs from the primary's. */
   | 'diverged'
-  /** Output waits for it. */
+  /** Output is held until the resync completes. */
   | 'output'
-  /** `falcon sync`. */
+  /** An operator has run `falcon sync`. */
   | 'operator'
-  /** It lacks console input. */
+  /** The target lacks console input, which is not in the log. */
   | 'console'
-  /** It is the target of a leadership transfer. */
+  /** The target is about to become the primary by a leadership transfer. */
   | 'handover'
-  /** It is out of sync, and output can leave without it. */
+  /** The target is out of sync, but output can be released without it. */
   | 'spare'
-  /** It switches between active and passive. */
+  /** The target switches between active and passive. */
   | 'mode'
-  /** An operator has its disks compared with the source's. It is resynced if they are sound. */
+  /** An operator has the target's disks compared with the source's. If they match, the target is resynced. */
   | 'checked'
-  /** An operator overwrites its memory and disks, whatever is known to have changed. */
+  /** An operator repairs the target: all of its memory and disks are compared, not only the known changes. */
   | 'mended';
 
-/** The scheduling class of a cause, by its name in status and metrics. `asked`: somebody waits for it. `turn`: nobody does. */
+/**
+ * The scheduling class of a `Cause`, under the name that status and metrics show.
+ * `asked`: a client or an operator waits for the resync. `turn`: a background resync that nobody waits for.
+ * The other classes are the causes of the same name.
+ */
 export type TransferReason = 'fill' | 'diverged' | 'asked' | 'turn' | 'checked' | 'mended';
 
-/** A peer as the source sees it. */
+/** What the primary, as the source of resyncs, knows about one peer. */
 export interface PeerFacts {
   readonly node: NodeId;
-  /** It can run the guest, its connection is up, and its log follows this view. */
+  /** The peer's host can run the guest, its connection is up, and its log follows this view. */
   readonly reachable: boolean;
-  /** It has a guest, and that is a copy that knows what clients know. */
+  /** The peer's guest is in the phase `running`. It may still be stale. */
   readonly ready: boolean;
+  /** The peer's guest is running, belongs to the VM's current boot, and is neither stale nor unresponsive. */
   readonly whole: boolean;
-  /** It boots a guest of its own: wait for that. */
+  /** The peer's guest is booting or has halted. No resync begins until that phase ends. */
   readonly booting: boolean;
-  /** The vm-sync by which its guest became what it is; 0: none. */
+  /** The op of the `vm-sync` entry of the peer's last resync; 0: its guest was never resynced. */
   readonly syncOp: Op;
-  /** Protection rests on its guest, which must not be overwritten in place. */
+  /** Protection depends on the peer's guest, so a resync must stage its pages and not write them in place. */
   readonly mustStage: boolean;
-  /** It is out of sync, and the VM is fully protected without it. */
+  /** The peer is not eligible for failover, and the VM is fully protected without it. */
   readonly spare?: boolean;
-  /** It gets only sessions that somebody waits for. */
+  /** The peer is reserved for planned work, and gets only resyncs that a client or an operator waits for. */
   readonly reserved: boolean;
-  /** Its guest is paused at a checkpoint of the stream. */
+  /** The peer is a passive backup: its guest is paused at a checkpoint of the stream. */
   readonly passive?: boolean;
-  /** It could take over, executes the input itself, and has no open request. */
+  /** The peer is in sync, is an active backup, and has no unanswered request. */
   readonly responsive?: boolean;
-  /** Its QEMU or a volume hangs, so no session begins. */
+  /** The peer's QEMU or one of its volumes hangs, so no resync begins. */
   readonly blocked?: boolean;
-  /** It has a fault, so output relies on it only if no other backup is left. */
+  /** The peer has a fault, so output relies on it only if no other backup is left. */
   readonly unready?: boolean;
-  /** Its resync waits for those of other VMs, unless output or an operator asks for it. `unawaited`: output leaves without it. */
+  /**
+   * Whether the peer's resync is queued behind those of other VMs on the same hosts (host-turn.ts).
+   * `unless-urgent`: it is queued, unless held output or an operator requests it.
+   * `unawaited`: the primary already serves alone, so only an urgent request that is not for output starts
+   * it.
+   */
   readonly queued?: false | 'unless-urgent' | 'unawaited';
-  /** Its protocol has concurrent sessions. */
+  /** The peer's protocol version supports concurrent sessions, so it can use any lane. */
   readonly anyLane: boolean;
 }
 
@@ -69,13 +79,13 @@ export type CommittedSet = InSyncEntry & { readonly view: View };
 export interface BackupsFacts {
   readonly now: Milliseconds;
   readonly view: View;
-  /** This replica leads `view`, and its guest is the VM. */
+  /** This replica is the primary of `view`, and its guest has the VM's current state. */
   readonly leads: boolean;
-  /** f, of 2f+1 members. */
+  /** The number of backups that full protection needs: f, of 2f+1 members. */
   readonly wanted: number;
-  /** The last in-sync entry that has come through the log; null: none since the VM booted. */
+  /** The last committed in-sync entry; null: there has been none since the VM booted. */
   readonly committed: CommittedSet | null;
-  /** The guest here may have input that is in no log (src/guest/unlogged-input.ts). */
+  /** The local guest may have consumed input that is in no log (src/guest/unlogged-input.ts). */
   readonly unlogged: boolean;
   /** Members whose disks hold every flushed write that they acknowledge. */
   readonly durable: readonly NodeId[];
@@ -84,12 +94,12 @@ export interface BackupsFacts {
     'gate' | 'heldSince' | 'heldRule' | 'lagMs' | 'heldDiffering' | 'backlog' | 'stream'
   >;
   readonly peers: readonly PeerFacts[];
-  /** Members that were heard from within the election timeout. */
+  /** The members from which anything was received within the election timeout. */
   readonly recentlySeen: readonly NodeId[];
-  /** They lack console input, which reaches an active backup only by a resync. */
+  /** The members that lack console input, which reaches an active backup only by a resync. */
   readonly lackInput: readonly NodeId[];
   readonly plan: BackupPlan;
-  /** The resyncs that run. */
+  /** The resyncs in progress. */
   readonly sessions: readonly {
     readonly session: SessionId;
     readonly peer: NodeId;
@@ -101,33 +111,42 @@ export interface BackupsFacts {
   }[];
 }
 
-/** The primary's guest is paused behind the vm-sync `op`, and its state is about to go to a peer. */
+/**
+ * A checkpoint for `peer`: the primary's guest is paused after the `vm-sync` entry at `op`, and its state is
+ * about to be sent.
+ */
 export interface Capture {
   readonly session: SessionId;
   readonly peer: NodeId;
   readonly op: Op;
-  /** The peer joins the checkpoint stream with it. */
+  /** The peer becomes a passive backup: it joins the checkpoint stream at this checkpoint. */
   readonly passive: boolean;
 }
 
 export type BackupsEvent =
   | ({ readonly type: 'tick' } & BackupsFacts)
   | ({ readonly type: 'captured' } & Capture)
-  /** The peer has loaded that state, which covers output up to the number `covered`. */
+  /** The peer has loaded the captured checkpoint, which covers the output frames up to number `covered`. */
   | { readonly type: 'loaded'; readonly session: SessionId; readonly peer: NodeId; readonly covered: number }
-  /** The committed set must appear in the log again. */
+  /** The committed in-sync set must be written to the log again. */
   | { readonly type: 'renew'; readonly committed: CommittedSet | null };
 
-/** Output leaves at once if `alone`, and otherwise when all of `relied` cover it. With none of them nothing leaves. */
+/**
+ * The output commit rule. If `alone` is set, output is released at once. Otherwise a frame is released when
+ * every backup in `relied` covers it, and no frame is released while `relied` is empty.
+ */
 export interface Rule {
   readonly alone: boolean;
   readonly relied: readonly Relied[];
 }
 
-/** They must be carried out in order: a rule is widened before the entry that needs it is proposed. */
+/**
+ * Effects must be carried out in order: a backup is added to the rule before the in-sync entry that names it
+ * is proposed.
+ */
 export type BackupsEffect =
   | ({ readonly type: 'rule'; readonly view: View; readonly number: number } & Rule)
   | { readonly type: 'propose'; readonly entry: InSyncEntry }
-  /** Of one of them. */
+  /** Requests a resync of any one of `candidates`. */
   | { readonly type: 'resync'; readonly cause: 'output' | 'spare'; readonly candidates: readonly NodeId[] }
   | { readonly type: 'lagging'; readonly peer: NodeId; readonly why: string };
