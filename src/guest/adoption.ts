@@ -1,10 +1,13 @@
 /**
- * When a guest that has outlived its daemon may continue as the VM.
+ * Decides whether a guest that has outlived its daemon may continue as the VM.
  *
- * A primary marks its guest with its view before that guest serves. The mark stays with the QEMU process, and says that the
- * guest has all that clients were told up to and including that view. No guest serves before an in-sync entry of its
- * primary's view is committed. So a marked guest is the newest state until the log has such an entry of a later view, or a
- * later boot. The mark is removed before anything else changes the guest, so a half-applied checkpoint has none.
+ * A primary marks its guest with its view before that guest serves. The mark stays with the QEMU process, and
+ * certifies that the guest has all state that clients have seen up to and including that view. No guest
+ * serves before an in-sync entry of its primary's view is committed. So a marked guest has the newest state
+ * until the log has an in-sync entry of a later view, or a later boot.
+ *
+ * The mark is removed before anything else changes the guest, so a guest with a half-applied checkpoint has
+ * no mark.
  */
 import { entryKinds } from '../ports/data-plane.js';
 import type { GuestMark } from '../ports/guest.js';
@@ -16,13 +19,16 @@ import type { LoggedEntry } from './bootable-set.js';
 /** The log as a daemon finds it at its start. */
 export interface RecoveredFacts {
   readonly tail: LogTail;
-  /** Its last in-sync and vm-boot entries. */
+  /** The log's last in-sync and `vm-boot` entries. */
   readonly setEntries: readonly LoggedEntry[];
-  /** The view of the last entry that it no longer has; 0: it has all. */
+  /** The view of the last entry that the log has discarded; 0: it has discarded none. */
   readonly baseView: View;
 }
 
-/** Why the recovered log rules the guest out; null: only entries that are still to come can. */
+/**
+ * Returns why the recovered log rules out adopting the guest, or null if it does not. Entries that arrive
+ * later may still rule it out.
+ */
 export function whyStale(mark: GuestMark, { tail, setEntries, baseView }: RecoveredFacts): string | null {
   if (tail.last.op < mark.bootOp || baseView > mark.view) return 'the log lacks entries that could tell';
   if (setEntries.some(({ kind, op }) => kind === entryKinds.vmBoot && op > mark.bootOp))

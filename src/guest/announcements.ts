@@ -1,11 +1,11 @@
-/** The events of the VM as a whole, and when a change of the verdict is one. */
+/** The events that concern the entire VM, and the rule for when a change of the verdict is announced. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { HaltCause, Verdict } from './verdict.js';
 
 export type ProtectionLevel = 'protected' | 'degraded' | 'unprotected';
 
 export type Announcement =
-  /** This replica's guest serves in the place of another's. */
+  /** This replica's guest now serves in place of the guest of member `from`. */
   | { readonly type: 'failover'; readonly from: NodeId }
   | { readonly type: 'boot'; readonly reason: string }
   | { readonly type: 'halt'; readonly cause: HaltCause }
@@ -14,16 +14,22 @@ export type Announcement =
 
 export class ProtectionWatch {
   private readonly settleMs: Milliseconds;
-  /** null: nothing since this replica began to lead, or the VM to run. */
+  /** The level that was announced last; null: none since this replica became primary or the VM started. */
   private announced: ProtectionLevel | null = null;
   private quietUntil: Milliseconds = Infinity;
 
-  /** `settleMs`: how long an election may take, and backups to join the new view, before that counts as a loss. */
+  /**
+   * `settleMs`: the time allowed for an election, and for backups to join the new view, before that counts as
+   * a loss of protection.
+   */
   constructor(settleMs: Milliseconds) {
     this.settleMs = settleMs;
   }
 
-  /** `verdict`: this replica's own; 'quiet': another primary announces, or the VM is starting; null: there is no primary. */
+  /**
+   * Returns the announcement that is due, if any. `verdict` is this replica's own verdict if it is the
+   * primary, `quiet` if another primary announces or the VM is starting, and null if there is no primary.
+   */
   look(now: Milliseconds, verdict: Verdict<NodeId> | 'quiet' | null): Announcement | null {
     if (verdict === 'quiet' || verdict?.outage === 'stopped' || verdict?.outage === 'booting') {
       this.announced = null;

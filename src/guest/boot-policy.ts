@@ -1,10 +1,12 @@
 /**
- * When the primary boots guests, and when it lets input in. Pure: facts in, a decision out.
+ * Decides when the primary boots guests, and when it admits input. The decision is a pure function of facts.
  *
- * A guest lives from one vm-boot entry of the log on and executes every frame behind it. A new vm-boot ends every guest
- * of an earlier one, so it is proposed only when succession.ts has found that nothing is lost by it.
- * Guests that boot by themselves are waited for before input is admitted. Copies of the primary's guest are not: what
- * clients may hear until they exist is for `output.whenUnprotected` to say.
+ * A guest starts at a `vm-boot` entry of the log, and executes every frame after it. A new `vm-boot` stops
+ * all guests of earlier ones, so it is proposed only when succession.ts has found that no state is lost.
+ *
+ * If each member boots its own guest, input is admitted only after waiting for those guests. If the backups
+ * get theirs by an initial sync, input does not wait: `output.whenUnprotected` decides whether clients get
+ * responses in the meantime.
  */
 import type { GuestReport } from '../wire/engine-mail.js';
 
@@ -15,44 +17,49 @@ export interface BootFacts {
   /** The view's first entry is committed. */
   readonly viewCommitted: boolean;
   readonly members: number;
-  /** Members that can run a guest, self included if it can. */
+  /** The number of members that can run a guest, including this one if it can. */
   readonly guestMembers: number;
   readonly selfCanRun: boolean;
   readonly own: GuestReport;
-  /** When this replica's guest became ready; null: it is not. */
+  /** When this replica's guest became ready; null: it is not ready. */
   readonly ownReadyAt: number | null;
-  /** Peers that are connected and can run a guest. */
+  /** The number of connected peers that can run a guest. */
   readonly peersCanRun: number;
   /** Reports of peers that are connected. */
   readonly peers: readonly GuestReport[];
-  /** The newest vm-boot entry known to be committed or in the log; 0: none. */
+  /** The op of the newest `vm-boot` entry that is known to be committed or in the log; 0: there is none. */
   readonly lastBootOp: number;
-  /** The VM is to run, and to boot on this member. */
+  /** The VM should be running, and this member is the one on which it must boot. */
   readonly bootsHere: boolean;
-  /** A vm-boot was proposed and has not come through the log yet. */
+  /** A `vm-boot` was proposed, and is not committed yet. */
   readonly bootProposed: boolean;
-  /** When guests may be booted again: those that end soon after each boot are given longer and longer rests. */
+  /** The earliest time for another boot. It backs off while guests keep exiting soon after they boot. */
   readonly restUntil: number;
   /** When a quorum of guests was first seen ready in this view; null: not yet. */
   readonly quorumReadyAt: number | null;
 }
 
-/** In the first byte of a vm-boot: all boot, or the primary alone and the others become copies of its guest. */
+/**
+ * The first byte of a `vm-boot` entry. `each`: every member boots a guest. `clone`: only the primary does,
+ * and the others get its guest by an initial sync.
+ */
 export const bootModes = { each: 0, clone: 1 } as const;
 
 export interface BootPolicyOptions {
-  /** The guest knows nothing that would be lost with it: no member is waited for that may have it. */
+  /**
+   * The guest has no state worth keeping, so a boot does not wait for members that may still have a guest.
+   */
   readonly expendable?: boolean;
   readonly mode: keyof typeof bootModes;
-  /** How long to wait for members that have not reported before a first boot, with a log that is new. */
+  /** How long the first boot, with a new log, waits for members that have not reported. */
   readonly firstBootWaitMs: number;
-  /** With `clone`: for how long a boot counts as incomplete while guests are still to be made copies. */
+  /** With `clone`: for how long a boot counts as incomplete while initial syncs are outstanding. */
   readonly fillWaitMs: number;
-  /** How long input waits for members that have not reported: they may have a guest, too. */
+  /** How long input waits for members that have not reported, since they may have a guest too. */
   readonly rebootWaitMs: number;
   /** How long to wait for the other guests once a quorum is ready. */
   readonly quorumReadyWaitMs: number;
-  /** Between two boots when guests end soon after them: doubles from the first to the second. */
+  /** The delay between boots in a crash loop. It doubles from `againMinMs` up to `againMaxMs`. */
   readonly againMinMs: number;
   readonly againMaxMs: number;
 }
@@ -60,7 +67,7 @@ export interface BootPolicyOptions {
 export interface BootDecision {
   readonly boot: boolean;
   readonly admit: boolean;
-  /** No further guest of the newest boot is waited for. */
+  /** The newest boot is complete: the primary waits for no further guest. */
   readonly complete: boolean;
   readonly quorumReady: boolean;
 }
@@ -73,7 +80,7 @@ export function decideBoot(facts: BootFacts, options: BootPolicyOptions): BootDe
   ).length;
   const quorum = Math.floor(facts.members / 2) + 1;
   const quorumReady =
-    ready > 0 && ready >= Math.min(quorum, facts.guestMembers, reachable(facts, options, all, newest));
+    ready > 0 && ready >= Math.min(quorum, facts.guestMembers, expectedGuests(facts, options, all, newest));
   const runs = facts.own.phase === 'running' && facts.own.bootOp === newest;
   const complete = runs && isComplete(facts, options, all, newest, ready, quorumReady);
   const admitted = all.some((report) => report.admittedBootOp === newest);
@@ -83,10 +90,11 @@ export function decideBoot(facts: BootFacts, options: BootPolicyOptions): BootDe
 }
 
 /**
- * How many guests of the newest boot there can still be. A member that came back without its guest does not
- * count: waiting for it would be waiting for ever, and the service would be down though a guest is there.
+ * Returns how many guests of the newest boot can still be expected. A member that has come back without its
+ * guest does not count: the wait for it would never end, and the service would stay down although a guest is
+ * running.
  */
-function reachable(
+function expectedGuests(
   facts: BootFacts,
   options: BootPolicyOptions,
   all: readonly GuestReport[],
@@ -95,11 +103,11 @@ function reachable(
   const waited = facts.now - facts.leadingSince;
   const holding = all.filter((report) => report.bootOp === newest).length;
   const silent = waited >= options.rebootWaitMs ? 0 : facts.members - all.length;
-  // As long as the others had time to be filled since there was something to fill them with.
+  // The backups' time for their initial syncs counts from when the primary's guest became ready.
   const since = facts.ownReadyAt ?? facts.now;
-  const filling = options.mode === 'clone' && facts.now - since < options.fillWaitMs;
-  const filled = filling ? 1 + facts.peersCanRun : 0;
-  return Math.max(holding, filled) + silent;
+  const awaitsInitialSyncs = options.mode === 'clone' && facts.now - since < options.fillWaitMs;
+  const afterInitialSyncs = awaitsInitialSyncs ? 1 + facts.peersCanRun : 0;
+  return Math.max(holding, afterInitialSyncs) + silent;
 }
 
 function isComplete(
@@ -110,7 +118,7 @@ function isComplete(
   ready: number,
   quorumReady: boolean,
 ): boolean {
-  if (ready >= Math.min(facts.guestMembers, reachable(facts, options, all, newest))) return true;
+  if (ready >= Math.min(facts.guestMembers, expectedGuests(facts, options, all, newest))) return true;
   return (
     quorumReady &&
     facts.quorumReadyAt !== null &&
@@ -119,16 +127,20 @@ function isComplete(
 }
 
 function mayBoot(facts: BootFacts, options: BootPolicyOptions, all: readonly GuestReport[]): boolean {
-  // With `clone` nobody else boots.
+  // With `clone` only the primary boots a guest, so it must be able to run one.
   if (options.mode === 'clone' && !facts.selfCanRun) return false;
   if (facts.lastBootOp > 0) return facts.now >= facts.restUntil;
-  // So that all begin together. It loses nothing if somebody comes later.
+  // The first boot waits for all members, so that they start together. The wait is limited, because nothing
+  // is lost if a member joins later.
   return all.length === facts.members || facts.now - facts.leadingSince >= options.firstBootWaitMs;
 }
 
-/** When guests may be booted again. One that lived for a while may be at once; others rest, twice as long each time. */
+/**
+ * The back-off between boots. After a guest that ran for a while, the next may boot at once. In a crash loop
+ * the delay doubles with each boot.
+ */
 export class BootRests {
-  /** Boots in a row of which each came soon after the one before. */
+  /** The number of consecutive boots that each came soon after the previous one. */
   row = 0;
   until = 0;
   private bootedAt: number | null = null;
@@ -138,13 +150,13 @@ export class BootRests {
     this.options = options;
   }
 
-  /** The last run ended on purpose, and is no part of a crash loop. */
+  /** Records that the last run was ended on purpose, so that it does not count toward a crash loop. */
   forgive(): void {
     if (this.bootedAt !== null) this.until = this.bootedAt + this.options.againMinMs;
     this.bootedAt = null;
   }
 
-  /** A vm-boot has come through the log. */
+  /** Called when a `vm-boot` entry is committed. */
   booted(now: number): void {
     const { againMinMs, againMaxMs } = this.options;
     const soon = this.bootedAt !== null && now - this.bootedAt < 2 * againMaxMs;

@@ -1,17 +1,20 @@
 /**
- * The bootable set: members whose disks may boot the VM in place of those that served last. They are the members of the last
- * in-sync entry in the log, if its primary has marked it as bootable.
+ * The bootable set: the members whose disks may boot the VM in place of the disks that served last. They are
+ * the members of the last in-sync entry in the log, if its primary has marked that entry as bootable.
  *
- * No output leaves that a member of the committed set lacks, and an entry is proposed only when all that it names have what
- * has left. So the last entry holds whether or not it was committed when its primary died. A vm-boot ends it, unless the
- * entry promises that nothing leaves the new guest before the next in-sync entry.
+ * No output is released that a member of the committed set does not cover, and an entry is proposed only when
+ * all of its members cover all released output. So the last entry is valid whether or not it was committed
+ * when its primary died.
+ *
+ * A `vm-boot` entry empties the set, unless it promises that no output of the new guest is released before
+ * the next in-sync entry.
  */
 import type { NodeId } from '../consensus/types.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { Op } from '../wire/viewstamp.js';
 import { countAfterHalt, decodeInSync } from './in-sync.js';
 
-/** The byte of a vm-boot that is 1 for that promise. */
+/** The offset of the byte in a `vm-boot` entry that is 1 if the entry keeps the bootable set. */
 export const keepsBootableAt = 2;
 
 export interface LoggedEntry {
@@ -21,9 +24,9 @@ export interface LoggedEntry {
 }
 
 export interface BootableSet {
-  /** Of the in-sync entry. */
+  /** The op of the in-sync entry. */
   readonly op: Op;
-  /** Empty: only the disks that served last may boot. */
+  /** The bootable members. If there are none, only the disks that served last may boot. */
   readonly members: readonly NodeId[];
   /** The VM had halted, and has not booted since. */
   readonly halted: boolean;
@@ -32,36 +35,42 @@ export interface BootableSet {
 const nobody: BootableSet = { op: 0, members: [], halted: false };
 
 export class BootableSets {
-  /** Ascending. More than one only while entries from before this replica's start may still be cut. */
+  /**
+   * In the order of the log. There is more than one set only while entries from before this replica's start
+   * may still be truncated.
+   */
   private sets: { readonly from: Op; readonly set: BootableSet }[] = [];
   private commitOp: Op = 0;
 
-  /** `recovered`: the last in-sync and vm-boot entries that the log had at the start. */
+  /** `recovered`: the last in-sync and `vm-boot` entries that the log had when the daemon started. */
   constructor(recovered: readonly LoggedEntry[]) {
     for (const entry of recovered) this.add(entry);
   }
 
-  /** Binding only on a primary whose first entry is committed. */
+  /** The newest set. It is authoritative only on a primary that has committed the first entry of its view. */
   get current(): BootableSet {
     return this.sets.at(-1)?.set ?? nobody;
   }
 
-  /** The log must not be released from here on; 0: it may. */
+  /** The first op that the log must retain for the bootable set; 0: none is needed. */
   get neededOp(): Op {
     return this.sets.find(({ set }) => set.members.length > 0)?.set.op ?? 0;
   }
 
-  /** The log is never cut below this. */
+  /** Records the commit op. Entries up to it are never truncated. */
   committed(op: Op): void {
     this.commitOp = Math.max(this.commitOp, op);
   }
 
-  /** The log goes on behind `agreeOp`, or begins anew behind it. */
-  follows(agreeOp: Op, anew: boolean): void {
-    this.sets = anew ? [] : this.sets.filter(({ from }) => from <= Math.max(agreeOp, this.commitOp));
+  /**
+   * Called when this replica starts to follow a primary. Its log is truncated after `agreeOp` or, if
+   * `restarted`, is emptied and restarts there.
+   */
+  follows(agreeOp: Op, restarted: boolean): void {
+    this.sets = restarted ? [] : this.sets.filter(({ from }) => from <= Math.max(agreeOp, this.commitOp));
   }
 
-  /** An entry has come through the log. */
+  /** Called for each committed entry, in the order of the log. */
   onEntry(entry: LoggedEntry): void {
     this.committed(entry.op);
     this.add(entry);

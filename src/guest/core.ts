@@ -1,9 +1,9 @@
 /**
- * The life of one replica's guest, as a function from events to effects. The log, the hypervisor, state transfer,
- * the guard and operators send events; nothing else changes the state.
+ * The lifecycle of one replica's guest, as a pure function from events to effects. Events come from the log,
+ * the hypervisor, resyncs, the guard and operators. Nothing else changes the state.
  *
- * Reading order: state.ts, this file, rank.ts (what a member's guest is good for), succession.ts (who serves next),
- * disk-origin.ts (whose disks boot), protection.ts (the verdict).
+ * Reading order: state.ts, this file, rank.ts (whether a member's guest is eligible for failover),
+ * succession.ts (which guest serves next), disk-origin.ts (whose disks boot), protection.ts (the verdict).
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -16,21 +16,21 @@ import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
 
 export type GuestSummary = Pick<GuestReport, 'phase' | 'conditions' | 'bootOp' | 'syncOp' | 'admittedBootOp'>;
 
-/** What this replica has learnt of the VM, whatever becomes of its own guest. */
+/** What this replica knows about the VM's boots. Unlike `GuestState`, it outlasts the local guest. */
 export interface VmHistory {
-  /** The newest vm-boot. */
+  /** The op of the newest `vm-boot` entry. */
   readonly bootOp: Op;
-  /** The newest boot or halt: guests from before it are void. */
+  /** The op of the newest boot or halt. Any guest from before that op is obsolete. */
   readonly endedOp: Op;
-  /** The newest vm-boot since which some member takes input. */
+  /** The op of the newest `vm-boot` for which some member has admitted input. */
   readonly admittedBootOp: Op;
-  /** The boot of the last guest that ran here; 0: none has. */
+  /** The `vm-boot` op of the last guest that ran on this replica; 0: none has. */
   readonly ranBootOp: Op;
-  /** Guests that were booted here. */
+  /** The number of guests that this replica has booted. */
   readonly boots: number;
 }
 
-/** These describe the member, not the state that a checkpoint replaces. */
+/** These conditions describe the member and not its guest's state, so they survive a checkpoint. */
 const outlastCheckpoints: readonly GuestCondition[] = ['reserved', 'host-degraded'];
 const none: Conditions = new Map();
 
@@ -93,7 +93,7 @@ export class GuestCore {
       case 'admitted':
         return this.onAdmitted(event.bootOp);
       case 'gate-opened':
-        return this.vouch('served');
+        return this.makeAuthoritative('served');
       case 'ready':
         return this.onReady(now, event.bootOp);
       case 'halted':
@@ -101,9 +101,9 @@ export class GuestCore {
       case 'crashed':
         return this.onCrashed(event.reason);
       case 'overwritten':
-        return this.leave({ phase: 'receiving', conditions: this.lasting });
+        return this.enterInactive({ phase: 'receiving', conditions: this.lastingConditions });
       case 'checkpoint-arrived':
-        return this.leave({ phase: 'applying', conditions: this.lasting });
+        return this.enterInactive({ phase: 'applying', conditions: this.lastingConditions });
       case 'checkpoint-loaded':
         return this.onLoaded(now, event);
       case 'continued':
@@ -135,7 +135,7 @@ export class GuestCore {
     this.setMark(null);
     this.vm = { ...this.vm, bootOp: op, endedOp: op, boots: this.vm.boots + Number(here) };
     if (!here) {
-      // The data plane may take the entry for a boot here, and would wait for that guest.
+      // The data plane may assume that this entry boots a local guest, and would then wait for it.
       this.out.push({ type: 'deliver', mode: 'none', bootOp: op });
       return state.phase === 'quarantined' && state.fault === 'guest' ? this.stop() : this.endRun(op);
     }
@@ -145,15 +145,21 @@ export class GuestCore {
     this.enter({ phase: 'booting', bootOp: op });
   }
 
-  /** A resync may bring a state from after `op`. That is judged when it is loaded. */
+  /**
+   * Stops the guest, because the VM has booted or halted at `op`. A resync in progress is left alone: its
+   * checkpoint may be newer than `op`, which `onLoaded` checks.
+   */
   private endRun(op: Op): void {
     this.vm = { ...this.vm, endedOp: op };
     if ('bootOp' in this.current) this.stop();
   }
 
-  /** Guests that boot side by side draw different random numbers, so a set names none that was only booted. */
+  /**
+   * Guests that boot separately draw different random numbers, so an in-sync set names no backup that was
+   * only booted. Such a guest is therefore stale from the first in-sync entry on.
+   */
   private onSetChanged(now: Milliseconds, chosen: boolean): void {
-    if (chosen) return this.vouch('operator');
+    if (chosen) return this.makeAuthoritative('operator');
     if (this.current.phase === 'running' && this.current.basis === 'boot')
       this.setCondition(now, 'stale', Infinity);
   }
@@ -196,10 +202,12 @@ export class GuestCore {
     this.out.push({ type: 'mark', mark });
   }
 
-  /** From here on this guest's state is the VM's. */
-  private vouch(basis: 'operator' | 'served'): void {
+  /**
+   * Makes the local guest authoritative: its state is now the VM's, so it cannot be stale or unresponsive.
+   */
+  private makeAuthoritative(basis: 'operator' | 'served'): void {
     if (this.current.phase !== 'running') return;
-    const conditions = this.only((one) => one !== 'stale' && one !== 'unresponsive');
+    const conditions = this.conditionsWhere((one) => one !== 'stale' && one !== 'unresponsive');
     this.current = { ...this.current, basis, conditions };
   }
 
@@ -228,8 +236,9 @@ export class GuestCore {
     assert(op > bootOp, 'a checkpoint is of a guest that was booted before it');
     if (op < this.vm.endedOp) return this.stop();
     this.vm = { ...this.vm, bootOp: Math.max(this.vm.bootOp, bootOp) };
-    if (bootOp !== this.vm.ranBootOp) this.trace('info', 'the guest is a whole copy');
-    const conditions = passive === true ? new Map(this.lasting).set('passive', Infinity) : this.lasting;
+    if (bootOp !== this.vm.ranBootOp) this.trace('info', 'initial sync completed');
+    const conditions =
+      passive === true ? new Map(this.lastingConditions).set('passive', Infinity) : this.lastingConditions;
     this.run({ bootOp, syncOp: op, since: now, basis: 'checkpoint' }, conditions);
   }
 
@@ -240,13 +249,13 @@ export class GuestCore {
     this.current = {
       ...state,
       syncOp: op,
-      conditions: this.only((one) => one !== 'passive' && one !== 'disk-stalled'),
+      conditions: this.conditionsWhere((one) => one !== 'passive' && one !== 'disk-stalled'),
     };
   }
 
   private run(
     guest: Pick<Running, 'bootOp' | 'syncOp' | 'since' | 'basis'>,
-    conditions = this.lasting,
+    conditions = this.lastingConditions,
   ): void {
     const admitted = guest.bootOp === this.vm.admittedBootOp;
     this.vm = { ...this.vm, ranBootOp: guest.bootOp };
@@ -257,19 +266,20 @@ export class GuestCore {
   private onHalted(now: Milliseconds, { cause, as }: Extract<GuestEvent, { type: 'halted' }>): void {
     const { phase, bootOp, syncOp } = this.summary;
     if (phase === 'halted' || phase === 'quarantined') return;
-    // An installed system may reboot before it is ready, after fsck for example. One without disks would do so for ever.
+    // An installed system may reboot before it is ready, for example after fsck. A guest without disks would
+    // repeat that for ever, so its early halt counts as a crash.
     const expected = phase === 'running' || (phase === 'booting' && this.options.hasDisks);
     if (!expected) return this.onCrashed(`QEMU_LOST the guest ended by ${cause} before it was ready`);
     this.trace('info', `the guest has halted: ${cause}`);
     const stale = this.has('stale') || (as === 'backup' && !this.options.outputWaits);
     const conditions: Conditions = stale ? new Map([['stale', Infinity]]) : none;
-    this.leave({ phase: 'halted', bootOp, syncOp, cause, as, since: now, conditions });
+    this.enterInactive({ phase: 'halted', bootOp, syncOp, cause, as, since: now, conditions });
   }
 
   private onCrashed(reason: string): void {
     const { phase } = this.current;
     if (phase === 'absent') return;
-    // No further boot helps a guest that has never run here: its files or options are wrong.
+    // If no guest has ever run here, its files or options are wrong, and another boot would not help.
     if (phase === 'booting' && this.vm.ranBootOp === 0)
       return void this.out.push({ type: 'fail', why: reason });
     this.trace('error', reason);
@@ -284,7 +294,7 @@ export class GuestCore {
     this.setMark(null);
     this.trace('error', reason);
     this.out.push({ type: 'freeze' });
-    this.leave({ phase: 'quarantined', reason, since: now, fault, dumped: false });
+    this.enterInactive({ phase: 'quarantined', reason, since: now, fault, dumped: false });
   }
 
   private setCondition(now: Milliseconds, condition: GuestCondition, until: Milliseconds): void {
@@ -315,11 +325,11 @@ export class GuestCore {
   private stop(crashed = false): void {
     this.setMark(null);
     this.out.push({ type: 'stop' });
-    this.leave({ phase: 'absent', crashed });
+    this.enterInactive({ phase: 'absent', crashed });
   }
 
-  /** To a state in which no guest executes the log. */
-  private leave(next: GuestState): void {
+  /** Enters a state in which no guest executes the log, and stops input and delivery. */
+  private enterInactive(next: GuestState): void {
     this.setMark(null);
     this.out.push({ type: 'admit', admit: false }, { type: 'deliver', mode: 'none', bootOp: this.vm.bootOp });
     this.enter(next);
@@ -335,11 +345,11 @@ export class GuestCore {
     return 'conditions' in this.current ? this.current.conditions : none;
   }
 
-  private get lasting(): Conditions {
-    return this.only((one) => outlastCheckpoints.includes(one));
+  private get lastingConditions(): Conditions {
+    return this.conditionsWhere((one) => outlastCheckpoints.includes(one));
   }
 
-  private only(keep: (condition: GuestCondition) => boolean): Conditions {
+  private conditionsWhere(keep: (condition: GuestCondition) => boolean): Conditions {
     return new Map([...this.conditions].filter(([condition]) => keep(condition)));
   }
 

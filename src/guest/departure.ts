@@ -1,9 +1,10 @@
 /**
- * When a replica that systemd wants to stop may do so, and what it does until then.
+ * Decides when a replica that systemd wants to stop may exit, and what it does until then.
  *
- * A daemon's guest outlives it, so a restart waits for nothing. A host's shutdown ends the guest. So the primary hands over
- * first, and waits while a resync that would allow that makes progress. If no successor is in sight, it shuts the guest down.
- * The other members stay until it has done either, because both need a majority.
+ * A guest outlives its daemon, so a restart of the daemon waits for nothing. A shutdown of the host ends the
+ * guest. The primary therefore hands over first, and waits as long as a resync that would allow a handover
+ * makes progress. If no successor can be expected, it shuts the guest down. The other members stay until the
+ * primary has done one or the other, because both need a majority.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -15,24 +16,29 @@ export type DepartureReason = (typeof departureReasons)[number];
 
 export interface DepartureFacts {
   readonly self: NodeId;
-  /** The primary and its verdict; null: none answers. */
+  /** The primary and its verdict; null: no primary responds. */
   readonly led: { readonly primary: NodeId; readonly verdict: Verdict<NodeId> } | null;
   /** The other members that are about to stop. */
   readonly departing: readonly NodeId[];
   readonly witnesses: readonly NodeId[];
-  /** The guest here may be the newest state. `running`: it could react to its power button. */
+  /**
+   * Set if the local guest may have the VM's newest state. Only a `running` guest can react to its power
+   * button.
+   */
   readonly newest: 'running' | 'paused' | null;
-  /** On the primary. `off`: the guest has shut down, and the last sync has ended. */
+  /**
+   * The VM's power state, valid on the primary. `off`: the guest has shut down, and the last sync has ended.
+   */
   readonly power: 'on' | 'going-off' | 'off';
-  /** It changes while a resync makes progress. */
+  /** An opaque token that changes whenever a resync makes progress. */
   readonly progress: string;
 }
 
 export interface DepartureStep {
   readonly action: 'go' | 'wait' | 'drain' | 'hand-over' | 'shut-down' | 'press-button';
-  /** Members are named as `replica N`. */
+  /** The explanation for the operator. It refers to members as `replica N`. */
   readonly text: string;
-  /** Of a handover. */
+  /** The target of a `hand-over`. */
   readonly to?: NodeId;
 }
 
@@ -45,25 +51,26 @@ export class Departure {
   readonly reason: DepartureReason;
   private readonly began: Milliseconds;
   private progress = { token: '', at: 0 };
-  private ledAt: Milliseconds;
+  private primarySeenAt: Milliseconds;
   private handovers = 0;
   private departing: readonly NodeId[] = [];
 
   constructor(reason: DepartureReason, now: Milliseconds) {
     this.reason = reason;
-    this.began = this.ledAt = this.progress.at = now;
+    this.began = this.primarySeenAt = this.progress.at = now;
   }
 
-  /** The caller has carried out the step before. */
+  /** Returns the next step. The caller must have carried out the previous one. */
   next(now: Milliseconds, seen: DepartureFacts): DepartureStep {
-    // One that has left says so no more.
+    // A member that has stopped no longer reports that it is departing. So it counts as departing for as long
+    // as it is unreachable.
     const isBack = (node: NodeId): boolean =>
       seen.led?.verdict.members.some((one) => one.node === node && one.standing !== 'unreachable') ?? false;
     this.departing = [...new Set([...seen.departing, ...this.departing.filter((node) => !isBack(node))])];
     const facts = { ...seen, departing: this.departing };
     const { self, led, progress } = facts;
     if (progress !== this.progress.token) this.progress = { token: progress, at: now };
-    if (led !== null) this.ledAt = now;
+    if (led !== null) this.primarySeenAt = now;
     if (this.reason === 'restart') return this.beforeRestart(facts);
     if (this.reason === 'shutdown' && now - this.began < bounds.departureSettleMs)
       return wait('looking for other hosts that shut down');
@@ -113,7 +120,7 @@ export class Departure {
     if (!this.hasTime(now)) return go('the other members have made no progress');
     if (newest !== null) return wait(`waiting for replica ${primary} to serve`);
     if (this.reason === 'stop') return go('this replica is not the primary');
-    // Of two that cannot both go, the lower id goes first.
+    // If two departing members cannot both stop, the one with the lower id stops first.
     const isGone = (node: NodeId): boolean => node === self || (node < self && departing.includes(node));
     const voters = verdict.members.filter(({ node, votes }) => votes && !isGone(node));
     if (voters.length < majorityOf(verdict.members.length))
@@ -123,11 +130,14 @@ export class Departure {
     return go('the VM does not need this host');
   }
 
-  /** Nothing can be committed, so the guest's last writes stay on this host's disks alone. */
+  /**
+   * Without a primary nothing can be committed, so the guest's last writes stay on this host's disks alone.
+   */
   private withoutPrimary(now: Milliseconds, { newest }: DepartureFacts): DepartureStep {
-    const alone = now - this.ledAt - bounds.departureElectionMs;
-    if (alone < 0 && (newest !== null || this.reason === 'shutdown')) return wait('waiting for a primary');
-    if (this.reason === 'shutdown' && newest === 'running' && alone < bounds.guestShutdownMs)
+    const overdueMs = now - this.primarySeenAt - bounds.departureElectionMs;
+    if (overdueMs < 0 && (newest !== null || this.reason === 'shutdown'))
+      return wait('waiting for a primary');
+    if (this.reason === 'shutdown' && newest === 'running' && overdueMs < bounds.guestShutdownMs)
       return { action: 'press-button', text: 'there is no majority: shutting the guest down' };
     return go('there is no primary');
   }
@@ -142,7 +152,7 @@ export class Departure {
   }
 }
 
-/** The other members that run a guest, and are not about to stop. */
+/** The other members that are not witnesses, and are not about to stop. */
 function staying({ self, departing, witnesses }: DepartureFacts, { members }: Verdict<NodeId>): Member[] {
   return members.filter(
     ({ node }) => node !== self && !departing.includes(node) && !witnesses.includes(node),

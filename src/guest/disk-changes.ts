@@ -1,6 +1,7 @@
 /**
- * What an incremental backup has to read. A backup point keeps the history of its disks as a member does (generations.ts), so
- * the same rule holds: two states differ only where either has a stamp after their newest common generation.
+ * Computes which extents an incremental `falcon backup` has to read. A backup point stores the history of its
+ * disks as a member does (generations.ts), so the same rule holds: two states can differ only where either
+ * has a stamp after their newest common generation.
  */
 import { isDiskHistory } from '../wire/disk-history.js';
 import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
@@ -10,9 +11,12 @@ export { isDiskHistory };
 export type { Branch, DiskHistory };
 
 export interface DiskChanges {
-  /** For each disk, the extents that may differ from the earlier point, in ascending order; null: any may. */
+  /**
+   * For each disk, the extents that may differ from the earlier point, in ascending order; null: any extent
+   * may differ.
+   */
   readonly extents: readonly (readonly ExtentRun[])[] | null;
-  /** Of the new point. */
+  /** The history to store with the new point. */
   readonly history: DiskHistory;
 }
 
@@ -20,7 +24,10 @@ export function unknownHistory(sizes: readonly number[]): DiskHistory {
   return { sizes, lineage: [], since: 0, runs: [] };
 }
 
-/** The generation from which changes count; 0: all has to be read. `sizes`: of the disks now, in MiB. */
+/**
+ * Returns the generation from which changes count, or 0 if the disks must be read in full. `sizes`: the
+ * disks' current sizes, in MiB.
+ */
 export function baseGeneration(
   earlier: DiskHistory | null,
   lineage: readonly Branch[],
@@ -32,8 +39,11 @@ export function baseGeneration(
 }
 
 /**
- * `lineage`: the replica's before its snapshot, which therefore holds all of it. `now`: its history after the snapshot, from
- * `baseGeneration` on at least, which therefore names all that the snapshot holds beyond.
+ * Compares a replica's snapshot with the `earlier` point.
+ *
+ * `lineage` was read before the snapshot, so the snapshot contains all of its generations. `now` is the
+ * replica's history read after the snapshot, so it includes every further change in the snapshot. It must
+ * reach back at least to `baseGeneration`.
  */
 export function changesSince(
   earlier: DiskHistory | null,
@@ -49,12 +59,12 @@ export function changesSince(
   point.adopt(earlier);
   for (const [disk, size] of sizes.entries()) if (size > earlier.sizes[disk]!) point.grow(disk, size, true);
   const runs = now.runs.filter(([, , stamp]) => stamp > since);
-  const changed = united([...point.export(since).runs, ...runs].map(([first, count]) => [first, count]));
+  const changed = mergeRuns([...point.export(since).runs, ...runs].map(([first, count]) => [first, count]));
   point.adopt({ sizes, lineage, since, runs });
   return { extents: byDisk(changed, sizes), history: point.export(0) };
 }
 
-function united(runs: readonly ExtentRun[]): ExtentRun[] {
+function mergeRuns(runs: readonly ExtentRun[]): ExtentRun[] {
   const result: [number, number][] = [];
   for (const [first, count] of runs.toSorted((a, b) => a[0] - b[0])) {
     const last = result.at(-1);

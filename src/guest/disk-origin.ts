@@ -1,11 +1,14 @@
 /**
- * Whose disks a cold boot starts from. What clients were told last is on the disks of the member that served last, and
- * on those of the bootable members (bootable-set.ts).
+ * Decides from whose disks a cold boot starts. The newest state that clients have seen is on the disks of the
+ * member that served last (the server), and on those of the bootable members (bootable-set.ts).
  *
- * A primary serves only after a majority has noted it as the server of its view, so any later majority finds the
- * newest such note. While it serves, the note also follows its durable log position. The server is always the first to
- * know a note that names it. If it learns a newer one from others, its storage has been put back in time.
- * That position is one that the whole in-sync set had reached, so a bootable member whose log ends earlier was put back too.
+ * Each member stores a `DiskNote` that names the server. A primary serves only after a majority has stored a
+ * note that names it as the server of its view, so any later majority finds the newest note. While the
+ * primary serves, the note also tracks its durable log position.
+ *
+ * The notes also expose storage that was rolled back. The server is always the first to know a note that
+ * names it, so if it learns a newer one from others, its storage was rolled back. The entire in-sync set had
+ * reached the note's log position, so a bootable member whose log ends earlier was rolled back too.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskNote } from '../ports/disk-notes.js';
@@ -17,17 +20,17 @@ import type { MemberFacts } from './rank.js';
 import { impairmentOf } from '../health/faults.js';
 
 export interface DiskOrigin {
-  /** null: no disks are proven to be the newest. */
+  /** The member whose disks boot; null: no member's disks are proven to be the newest. */
   readonly member: NodeId | null;
-  /** Who could bring that proof. */
+  /** The members that could provide that proof, and for which the boot waits. */
   readonly awaited: readonly NodeId[];
-  /** An operator has picked them, and given up all else. */
+  /** An operator has chosen these disks, and accepts the loss of any newer state. */
   readonly chosen: boolean;
 }
 
 type Served = Pick<GuestReport, 'servedView' | 'count' | 'servedOp'>;
 
-/** Positive: `one` is of a later term of service than `other`. */
+/** Orders two notes by view and count. The result is positive if `one` is the later. */
 export function compareTerms(one: Served, other: Served): number {
   return one.servedView - other.servedView || one.count - other.count;
 }
@@ -39,8 +42,8 @@ function isNewer(one: Served, than: Served): boolean {
 }
 
 /**
- * The note of `self` after a peer's report. `recoveredOp`: where its log ended when it started. `synced`: its disks have
- * been in sync since.
+ * Returns the note that `self` must store after it has received a peer's report. `recoveredOp`: where its log
+ * ended when the daemon started. `synced`: its disks have been in sync at some time since then.
  */
 export function learnNote(
   note: DiskNote,
@@ -67,8 +70,11 @@ export function learnNote(
 }
 
 /**
- * As `self`, the primary of `view`, sees it. A note from before a member joined the view may have changed since.
- * `firstHost`: where the VM's first guest arrives from outside. Whatever the disks hold until then, it may be running elsewhere.
+ * Decides whose disks boot, as seen by `self`, the primary of `view`. Only reports from that view count,
+ * because a member's note may have changed before it joined the view.
+ *
+ * `firstHost` is the member on which the VM's first guest arrives from outside Falcon. Until the VM has
+ * served, only that member may start it: whatever the disks hold, the VM may still be running elsewhere.
  */
 export function diskOrigin(
   self: NodeId,
@@ -77,53 +83,60 @@ export function diskOrigin(
   bootable: BootableSet,
   firstHost?: NodeId,
 ): DiskOrigin {
-  const heard = new Map<NodeId, GuestReport>();
-  for (const { node, report } of members) if (report?.view === view) heard.set(node, report);
+  const reports = new Map<NodeId, GuestReport>();
+  for (const { node, report } of members) if (report?.view === view) reports.set(node, report);
   const hosts = members.filter(({ witness }) => !witness).map(({ node }) => node);
-  const missing = hosts.filter((node) => !heard.has(node));
-  if (heard.size < majorityOf(members.length)) return waitFor(missing);
-  const notes = [...heard.values()];
+  const missing = hosts.filter((node) => !reports.has(node));
+  if (reports.size < majorityOf(members.length)) return waitFor(missing);
+  const notes = [...reports.values()];
   const last = notes.reduce((newest, each) => (isNewer(each, newest) ? each : newest));
   if (last.servedView > 0) {
-    const server = heard.get(last.server);
+    const server = reports.get(last.server);
     if (server !== undefined && last.chosen) return { member: last.server, awaited: [], chosen: true };
-    // The only host's disks overwrite no others: whoever has replaced them has chosen.
+    // With a single host, outdated disks cannot overwrite any others. Whoever replaced them meant to boot
+    // them.
     const usable = server?.disks === 'whole' || (server?.disks === 'outdated' && hosts.length === 1);
     const proven = usable && !notes.some((note) => isNewer(note, server));
     const overdue = members.every(({ node, overdue }) => node !== last.server || overdue);
-    const candidate = last.chosen ? null : bestBootable(self, bootable, heard, last);
-    if (candidate !== null && yields(server, overdue, heard.get(candidate)!, bootable))
+    const candidate = last.chosen ? null : bestBootable(self, bootable, reports, last);
+    if (candidate !== null && replacesServer(server, overdue, reports.get(candidate)!, bootable))
       return from(candidate);
     return proven ? from(last.server) : waitFor([last.server]);
   }
-  if (firstHost !== undefined) return heard.has(firstHost) ? from(firstHost) : waitFor([firstHost]);
-  // The VM has never served. With an image on several hosts only an operator knows which is right.
-  const [first, ...more] = hosts.filter((node) => heard.get(node)?.disks === 'whole');
+  if (firstHost !== undefined) return reports.has(firstHost) ? from(firstHost) : waitFor([firstHost]);
+  // The VM has never served. If several hosts have an image, only an operator knows which one is right.
+  const [first, ...more] = hosts.filter((node) => reports.get(node)?.disks === 'whole');
   if (first !== undefined) return more.length === 0 ? from(first) : waitFor([first, ...more]);
   return missing.length > 0 || !hosts.includes(self) ? waitFor(missing) : from(self);
 }
 
-/** The one that is fittest to run the VM; of equals, `self`. `last`: the newest note. */
+/**
+ * Returns the least impaired bootable member whose disks are proven to be current, preferring `self` among
+ * equals. `last` is the newest note.
+ */
 function bestBootable(
   self: NodeId,
   { members }: BootableSet,
-  heard: ReadonlyMap<NodeId, GuestReport>,
+  reports: ReadonlyMap<NodeId, GuestReport>,
   last: GuestReport,
 ): NodeId | null {
   const isProven = (node: NodeId): boolean => {
-    const report = heard.get(node);
-    // Only with the newest note does it know whether it is behind.
+    const report = reports.get(node);
+    // A member can know that it is `behind` only if it has the newest note.
     return report?.disks === 'whole' && report.levelAt > 0 && !report.behind && !isNewer(last, report);
   };
-  const impairment = (node: NodeId): number => impairmentOf(heard.get(node)!);
+  const impairment = (node: NodeId): number => impairmentOf(reports.get(node)!);
   const candidates = members.filter((node) => node !== last.server && isProven(node));
   const order = (a: NodeId, b: NodeId): number =>
     impairment(a) - impairment(b) || Number(b === self) - Number(a === self);
   return candidates.sort(order)[0] ?? null;
 }
 
-/** Whether a bootable member boots in the server's place. `server`: its report, if it is heard. */
-function yields(
+/**
+ * Whether a bootable member boots in place of the server. `server` is the server's report, or undefined if it
+ * has not reported in this view.
+ */
+function replacesServer(
   server: GuestReport | undefined,
   overdue: boolean,
   candidate: GuestReport,
@@ -131,7 +144,7 @@ function yields(
 ): boolean {
   if (server === undefined) return overdue;
   if (server.disks === 'whole') return impairmentOf(candidate) < impairmentOf(server);
-  // An image that was replaced while the VM was off is what an operator may want to boot.
+  // If the server's image was replaced while the VM was off, an operator may want to boot that image.
   return !(server.disks === 'outdated' && bootable.halted);
 }
 

@@ -1,20 +1,22 @@
 /**
- * A number for each extent of the disks, in a fixed amount of memory. Neighbouring extents share a cell, which is larger on
- * larger disks, and a bounded number of extents have a newer stamp of their own. A stamp may therefore be too new, which costs
- * a comparison and loses nothing.
+ * Stores a stamp (a generation number) for each extent of the disks, in a fixed amount of memory.
+ *
+ * Neighbouring extents share one stamp in a cell, and cells span more extents on larger disks. In addition, a
+ * bounded number of extents have a newer, exact stamp of their own. An extent's stamp may therefore be too
+ * new, but never too old. That costs a needless comparison, and loses no data.
  */
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { StampRun } from '../wire/disk-history.js';
 
-/** A longer write to a part of a cell stamps all of it. */
+/** A write of more extents than this within one cell stamps the entire cell. */
 const exactRunMax = 64;
 
 export class ExtentStamps {
   readonly length: number;
   private readonly cellExtents: number;
   private readonly cells: Float64Array;
-  /** By extent. Its stamp is the newer of this and its cell's. */
+  /** The exact stamps, by extent. An extent's effective stamp is the newer of this one and its cell's. */
   private readonly exact = new Map<number, number>();
 
   constructor(length: number) {
@@ -23,21 +25,21 @@ export class ExtentStamps {
     this.cells = new Float64Array(Math.ceil(length / this.cellExtents));
   }
 
-  /** Extents that have a newer stamp keep it. */
+  /** Stamps `count` extents from `first` on. An extent that has a newer stamp keeps it. */
   fill(first: number, count: number, stamp: number): void {
     const end = first + count;
     assert(first >= 0 && end <= this.length, 'stamps are of extents of the disks');
     for (let at = first; at < end;) {
       const cell = this.cellOf(at);
       const until = Math.min(end, this.endOf(cell));
-      const isWhole = at === cell * this.cellExtents && until === this.endOf(cell);
-      if (isWhole || until - at > exactRunMax) this.raiseCell(cell, stamp);
+      const coversCell = at === cell * this.cellExtents && until === this.endOf(cell);
+      if (coversCell || until - at > exactRunMax) this.raiseCell(cell, stamp);
       else if (stamp > this.cells[cell]!) this.fillExactly(at, until, stamp);
       at = until;
     }
   }
 
-  /** Each stamp after `oldest` becomes what `change` makes of it. That must keep their order. */
+  /** Replaces each stamp newer than `oldest` by `change(stamp)`. `change` must preserve the stamps' order. */
   update(oldest: number, change: (stamp: number) => number): void {
     const { cells, exact } = this;
     for (let cell = 0; cell < cells.length; cell++)
@@ -45,7 +47,7 @@ export class ExtentStamps {
     for (const [extent, stamp] of exact) if (stamp > oldest) exact.set(extent, change(stamp));
   }
 
-  /** The longest runs of equal stamps after `oldest`, in ascending order. */
+  /** Returns the maximal runs of extents that share a stamp newer than `oldest`, in ascending order. */
   runsAfter(oldest: number): StampRun[] {
     const runs: [number, number, number][] = [];
     let at = 0;
@@ -69,7 +71,10 @@ export class ExtentStamps {
     return runs;
   }
 
-  /** Up to `most` extents of the range that have its newest stamp, unless that is 0. Those that surely have it come first. */
+  /**
+   * Returns up to `most` extents that have the newest stamp in the range, or none if all stamps are 0.
+   * Extents with an exact stamp come first, because only they are certain to have been written then.
+   */
   newestOf(first: number, count: number, most: number): number[] {
     const end = first + count;
     const cells = this.cells.subarray(this.cellOf(first), this.cellOf(end - 1) + 1);
@@ -96,7 +101,7 @@ export class ExtentStamps {
     if (stamp > this.cells[cell]!) this.cells[cell] = stamp;
   }
 
-  /** The extents that are newer than `oldest` and than their cells, in ascending order. */
+  /** The extents whose exact stamp is newer than both `oldest` and their cell's stamp, in ascending order. */
   private exactAfter(oldest: number): Uint32Array {
     const extents: number[] = [];
     for (const [extent, stamp] of this.exact)

@@ -1,10 +1,11 @@
 /**
- * Disk generations: what lets any two members resync only what changed, whoever was primary in between.
+ * Disk generations let any two members resync only what has changed, whoever was primary in between.
  *
- * Every checkpoint is a generation, numbered along a branch. A member that starts to send checkpoints forks a branch
- * with a random id, so numbers are never reused, not even by storage that was restored. Each member keeps its lineage,
- * and for each extent of its disks the generation in which it last changed, or a later one (extent-stamps.ts).
- * A target adopts both from its source.
+ * Every checkpoint is a generation, and generations are numbered along a branch. A member that starts to send
+ * checkpoints forks a new branch with a random id, so a branch and number are never reused, not even after
+ * storage was restored. Each member keeps its lineage, which is the list of branches that led to its disks.
+ * For each extent it also keeps a stamp: the generation in which the extent last changed, or a later one
+ * (extent-stamps.ts). The target of a resync adopts lineage and stamps from its source.
  *
  * Two members' disks can then differ only where either has a stamp after their newest common generation.
  */
@@ -13,9 +14,9 @@ import { bounds } from '../lib/bounds.js';
 import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import { ExtentStamps } from './extent-stamps.js';
 
-/** Of extents that were written since the last generation. */
+/** The stamp of extents that were written since the last generation. */
 export const unnumbered = Number.MAX_SAFE_INTEGER;
-/** Of those that were last written before a mark. */
+/** The stamp of extents that were written since the last generation, but before a call of `mark`. */
 const marked = unnumbered - 1;
 
 /** The newest generation in both lineages; 0: there is none. */
@@ -33,10 +34,13 @@ export class DiskGenerations {
   private branches: readonly Branch[] = [];
   /** The branch that this process has forked, and may extend. */
   private ownBranch: number | null = null;
-  /** In MiB. Extents are numbered through all disks, in their order. Only `grow` changes it. */
+  /**
+   * The size of each disk in MiB. Only `grow` changes it. Extents are numbered consecutively across all
+   * disks, in this order.
+   */
   sizes: readonly number[];
   private stamps: ExtentStamps;
-  /** How many extents were reported as written, in all. */
+  /** Running total of the extents that were reported as written. */
   writes = 0;
 
   constructor(sizes: readonly number[]) {
@@ -52,7 +56,7 @@ export class DiskGenerations {
     return this.stamps.length;
   }
 
-  /** The guest has written to these extents. */
+  /** Records that the guest has written to these extents. */
   written(runs: readonly ExtentRun[]): void {
     for (const [first, count] of runs) {
       this.stamps.fill(first, count, unnumbered);
@@ -60,13 +64,13 @@ export class DiskGenerations {
     }
   }
 
-  /** The disks have changed in unknown places. */
+  /** Discards the lineage, because the disks have changed in unknown places. */
   forget(): void {
     this.branches = [];
     this.ownBranch = null;
   }
 
-  /** The disks as they are now become a generation. `id` names a new branch, should one be needed. */
+  /** Makes the disks' current contents a new generation. `id` names a new branch, if one is needed. */
   advance(id: number): void {
     const tip = this.branches.at(-1);
     const generation = (tip?.[2] ?? 0) + 1;
@@ -80,18 +84,24 @@ export class DiskGenerations {
     this.clamp(generation);
   }
 
-  /** Like `advance`, for disks with a lineage. False: they have none. */
+  /** Like `advance`, but only if the disks have a lineage. Returns false if they have none. */
   extend(newId: () => number): boolean {
     if (this.branches.length > 0) this.advance(this.ownBranch ?? newId());
     return this.branches.length > 0;
   }
 
-  /** On a passive backup: the primary may make a generation of the disks as they are now. */
+  /**
+   * On a passive backup: remembers which extents have been written so far, because the primary may make a
+   * generation of this state. If it does, `name` follows.
+   */
   mark(): void {
     this.clamp(marked);
   }
 
-  /** It has: the disks at the mark are the last generation of `lineage`. */
+  /**
+   * On a passive backup: records that the disks' state at the last `mark` has become the last generation of
+   * the primary's `lineage`.
+   */
   name(lineage: readonly Branch[]): void {
     if (commonGeneration(this.branches, lineage) === 0) return;
     const [, , generation] = lineage.at(-1)!;
@@ -105,19 +115,19 @@ export class DiskGenerations {
     return this.stamps.runsAfter(generation).map(([first, count]) => [first, count]);
   }
 
-  /** Extents of one disk, numbered from its start, that have its newest stamp. */
+  /** Returns some of the extents of one disk that have its newest stamp, numbered from that disk's start. */
   lastWritten(disk: number): number[] {
     const first = sum(this.sizes.slice(0, disk));
     const extents = this.stamps.newestOf(first, this.sizes[disk]!, bounds.deviceExtentsListed);
     return extents.map((extent) => extent - first);
   }
 
-  /** What a member that shares generation `since` lacks of this history; 0: all of it. */
+  /** Returns the part of the history that a member with generation `since` lacks. 0 exports all of it. */
   export(since: number): DiskHistory {
     return { sizes: this.sizes, lineage: this.branches, since, runs: this.stamps.runsAfter(since) };
   }
 
-  /** The disks here have become equal to those that the history is of. */
+  /** Adopts another member's history, after the local disks have become equal to that member's. */
   adopt({ sizes, lineage, since, runs }: DiskHistory): void {
     assert(sizes.join() === this.sizes.join(), 'equal disks have equal sizes');
     this.clamp(since);
@@ -126,7 +136,7 @@ export class DiskGenerations {
     this.ownBranch = null;
   }
 
-  /** A disk has grown. `zeroed`: the new part reads as zeros, so it is equal on all members. */
+  /** Records that a disk has grown. `zeroed`: the new part reads as zeros, so it is equal on all members. */
   grow(disk: number, size: number, zeroed: boolean): void {
     const added = size - this.sizes[disk]!;
     assert(added >= 0, 'a disk does not shrink');

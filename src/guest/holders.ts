@@ -1,10 +1,13 @@
 /**
- * Which members may still have a whole copy of the guest. A new boot ends all copies there are, so it takes proof that there
- * are none: a member that is merely out of reach may have the last one.
+ * Tracks which members may still have a guest. A new boot stops all existing guests, so it needs proof that
+ * there are none: a member that is merely unreachable may have the last one.
  *
- * Guests come from the log alone: a vm-boot starts them, and a vm-sync makes its target a copy. So a member that had none
- * when it had taken all entries up to some op has none until a later entry gives it one, whatever becomes of its connection
- * or its process. What a process that has just started finds in its log it has not seen: any member may have got a guest there.
+ * Only log entries create guests: a `vm-boot` starts them, and a `vm-sync` gives one to its target. So a
+ * member that had no guest after it had processed all entries up to some op has none until a later entry
+ * gives it one, whatever happens to its connection or its process.
+ *
+ * A daemon does not replay the entries that it finds in its log at its start. It must assume that they have
+ * given a guest to any member.
  */
 import type { NodeId } from '../consensus/types.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -14,21 +17,28 @@ import type { Op } from '../wire/viewstamp.js';
 import { bootModes } from './boot-policy.js';
 import type { LoggedEntry } from './bootable-set.js';
 
-/** A vm-sync names its session and its target (native/plane/transfer/transfer.h: VmSyncPayload). */
+/**
+ * A `vm-sync` entry names its session and its target (`VmSyncPayload` in native/plane/transfer/transfer.h).
+ */
 const vmSyncBytes = 16;
 const vmSyncTargetAt = 9;
 
 export class Holders {
   /** Members that can run a guest. */
   private readonly members: readonly NodeId[];
-  /** The entry by which a member may have got its guest, and the one as of which it was known to have none. */
+  /**
+   * For each member: the op of the last entry that may have given it a guest (`gotAt`), and the last op at
+   * which it is known to have had none (`noneAt`).
+   */
   private readonly gotAt = new Map<NodeId, Op>();
   private readonly noneAt = new Map<NodeId, Op>();
-  /** Entries up to here were in the log before this process, or were passed over. */
+  /**
+   * This process has not seen the entries up to this op: they were in the log at its start, or were skipped.
+   */
   private unseenOp: Op;
-  /** What of them the primary's log has, too. */
+  /** The last of the unseen entries that is known to be in the primary's log too. */
   private agreedOp: Op = 0;
-  private toldOp: Op = 0;
+  private lastSeenOp: Op = 0;
 
   constructor(members: readonly NodeId[], lastOp: Op) {
     this.members = members;
@@ -36,27 +46,32 @@ export class Holders {
   }
 
   /**
-   * What this replica says of its own guest is as of this entry. Only committed ones count: others may be replaced, and what
-   * comes in their place comes through here.
+   * Returns the op as of which this replica's report about its own guest holds. Unseen entries count only if
+   * they are committed: others may be replaced, and their replacements will be passed to `told`.
    */
   asOf(commitOp: Op): Op {
-    return Math.max(this.toldOp, Math.min(this.agreedOp, commitOp));
+    return Math.max(this.lastSeenOp, Math.min(this.agreedOp, commitOp));
   }
 
-  /** The log goes on behind `agreeOp`, or begins anew behind it: what was there before comes no more, what follows does. */
-  follows(agreeOp: Op, anew: boolean): void {
-    this.unseenOp = anew ? agreeOp : Math.min(this.unseenOp, agreeOp);
+  /**
+   * Called when this replica starts to follow a primary. Its log is truncated after `agreeOp` or, if
+   * `restarted`, is emptied and restarts there. `told` will see the entries after `agreeOp`, and none before.
+   */
+  follows(agreeOp: Op, restarted: boolean): void {
+    this.unseenOp = restarted ? agreeOp : Math.min(this.unseenOp, agreeOp);
     this.agreedOp = this.unseenOp;
   }
 
-  /** An entry has come through the log. `proposer`: who led its view; null: not known. */
+  /**
+   * Called for each committed entry. `proposer` is the primary of the entry's view; null: it is not known.
+   */
   told({ kind, op, payload }: LoggedEntry, proposer: NodeId | null): void {
-    this.toldOp = op;
+    this.lastSeenOp = op;
     if (kind === entryKinds.vmBoot) {
-      const alone = payload[0] === bootModes.clone ? proposer : null;
-      // Whoever has a guest of an earlier boot ends it.
+      const onlyBooter = payload[0] === bootModes.clone ? proposer : null;
+      // Every member stops its guest of an earlier boot, so those that do not boot now have none.
       for (const member of this.members)
-        (alone === null || member === alone ? this.gotAt : this.noneAt).set(member, op);
+        (onlyBooter === null || member === onlyBooter ? this.gotAt : this.noneAt).set(member, op);
     }
     if (kind !== entryKinds.vmSync || payload.length < vmSyncBytes) return;
     const session = new DataView(payload.buffer, payload.byteOffset).getBigUint64(0, true);
@@ -65,24 +80,29 @@ export class Holders {
   }
 
   said(member: NodeId, report: GuestReport): void {
-    if (report.phase === 'absent' || report.phase === 'quarantined') this.gone(member, report.asOf);
+    if (report.phase === 'absent' || report.phase === 'quarantined') this.recordNoGuest(member, report.asOf);
   }
 
-  /** The VM has halted at this entry, which ends every guest. */
+  /** Records that the VM has halted at `op`, which stops every guest. */
   halted(op: Op): void {
-    for (const member of this.members) this.gone(member, op);
+    for (const member of this.members) this.recordNoGuest(member, op);
   }
 
-  /** Its guest is lost, or given up: an operator says so. */
+  /**
+   * Treats the member as having no guest, without a report from it. An operator has declared that guest lost,
+   * or the member is excluded from the cluster.
+   */
   giveUp(member: NodeId): void {
-    this.gone(member, Math.max(this.toldOp, this.unseenOp));
+    this.recordNoGuest(member, Math.max(this.lastSeenOp, this.unseenOp));
   }
 
-  private gone(member: NodeId, asOf: Op): void {
+  private recordNoGuest(member: NodeId, asOf: Op): void {
     this.noneAt.set(member, Math.max(asOf, this.noneAt.get(member) ?? 0));
   }
 
-  /** The newest entry by which the member may have got a guest that it still has; 0: it has none. */
+  /**
+   * Returns the op of the newest entry that may have given the member its current guest; 0: it has no guest.
+   */
   mayHoldSince(member: NodeId): Op {
     const gotAt = Math.max(this.gotAt.get(member) ?? 0, this.unseenOp);
     return this.members.includes(member) && (this.noneAt.get(member) ?? 0) < gotAt ? gotAt : 0;

@@ -1,24 +1,30 @@
 /**
- * The in-sync set: the members whose guests have the state that clients have been told of. It is part of the replicated state:
- * entries of the log change it, each committed before any output relies on it. Whoever is not in it does not serve, unless
- * an operator says so.
+ * The in-sync set: the members whose guests have all state that clients have seen. The set is replicated
+ * state. Log entries change it, and each is committed before any output relies on it. A member outside the
+ * set does not serve, unless an operator chooses it.
  *
- * Until the first entry of a VM's life nothing has left, and every guest is as good as another.
+ * Between a boot and the first in-sync entry no output has been released, so every guest counts as in sync.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
-/** What an entry carries: members as bits, and a number of the proposer's, by which it knows its own. */
+/**
+ * The payload of an in-sync entry. `members` is encoded as a bit mask. `count` is a sequence number by which
+ * the proposer recognises its own entries, or one of the special values below.
+ */
 export interface InSyncEntry {
   readonly members: readonly NodeId[];
   readonly count: number;
-  /** The disks of each member hold every flushed write that is acknowledged while this is the set (bootable-set.ts). */
+  /**
+   * Each member's disks hold every flushed write that is acknowledged to a client while this set is in effect
+   * (bootable-set.ts).
+   */
   readonly bootable?: true;
 }
 
 const entryBytes = 8;
-/** In the count, which older members compare for equality only. */
+/** The flag `bootable` is encoded in `count`, which older members compare for equality only. */
 const bootableBit = 2 ** 30;
 
 export function encodeInSync({ members, count, bootable }: InSyncEntry): Uint8Array {
@@ -48,29 +54,43 @@ function membersOf(mask: number): NodeId[] {
   return Array.from({ length: 32 }, (_unused, node) => node).filter((node) => (mask >>> node) & 1);
 }
 
-/** An entry with this number was made by an operator's word. */
+/** The `count` of an entry with which an operator chooses the guest that serves. */
 export const countOnWord = 2 ** 32 - 1;
 
-/** An entry with this number follows the last sync of the disks, when no guest runs. */
+/** The `count` of the entry that follows the last sync of the disks, when no guest is running. */
 export const countAfterHalt = 0;
 
-/** An entry with this number lets the primary's adopted guest continue. That has missed input, so all others are stale. */
+/**
+ * The `count` of an entry that lets the primary's adopted guest resume. That guest has missed input which the
+ * others have executed, so they all become stale.
+ */
 export const countOnAdoption = bootableBit - 1;
 
-/** An entry with this number changes no set. It precedes output that would not wait for one (adoption.ts). */
+/**
+ * The `count` of an entry that changes no set, and only records that its primary is about to serve. Adoption
+ * needs it with `immediate` output, which has no in-sync entries otherwise (adoption.ts).
+ */
 export const countOnClaim = bootableBit - 2;
 
 export type SetMembership = 'in' | 'out' | 'unknown';
 
 export class InSyncSet {
-  /** null: nothing has left since the VM was booted. */
+  /**
+   * The last committed set; null: no output has been released since the VM booted, or the set is not known.
+   */
   current: (InSyncEntry & { readonly view: View }) | null = null;
   readonly synchronised: boolean;
-  /** What the log says is known: this replica has read it from the beginning, or an entry since. */
+  /**
+   * Whether `current` is known: this replica has read the log from its beginning, has read an in-sync or
+   * `vm-boot` entry since its start, or has learnt the set from a peer.
+   */
   private known: boolean;
   private startOp: Op;
 
-  /** `synchronised`: there is such a set. Otherwise all are in it. `startOp`: the last entry of this replica's log at its start. */
+  /**
+   * `synchronised`: output waits for an in-sync set. Otherwise every member counts as in the set. `startOp`:
+   * the last op in this replica's log when the daemon started.
+   */
   constructor(synchronised: boolean, startOp: Op) {
     this.synchronised = synchronised;
     this.startOp = startOp;
@@ -83,12 +103,12 @@ export class InSyncSet {
     return this.current === null || this.current.members.includes(member) ? 'in' : 'out';
   }
 
-  /** An operator has said that the VM goes on with this member's guest, whatever it lacks. */
+  /** Whether an operator has chosen this member's guest to continue as the VM, whatever state it lacks. */
   isChosen(member: NodeId): boolean {
     return this.current?.count === countOnWord && this.current.members.includes(member);
   }
 
-  /** An entry has come through the log. */
+  /** Applies a committed in-sync entry. */
   changes(view: View, payload: Uint8Array): void {
     const entry = decodeInSync(payload);
     if (entry === null) return;
@@ -96,31 +116,39 @@ export class InSyncSet {
     this.known = true;
   }
 
-  /** The entry only renews the current set, as one does several times a second under load. */
+  /** Whether the entry only repeats the current set, which happens several times a second under load. */
   isRenewedBy(view: View, payload: Uint8Array): boolean {
     const { current } = this;
     return current?.view === view && maskOf(current.members) === maskOf(decodeInSync(payload)?.members ?? []);
   }
 
-  /** A new life of the VM begins. */
+  /** Called when the VM boots, which clears the set. */
   booted(): void {
     this.current = null;
     this.known = true;
   }
 
-  /** The log goes on behind `op`, and this replica has not read what came before: others have to tell. */
+  /**
+   * Called when the log restarts after `op`. This replica has not read the earlier entries, so it has to
+   * learn the set from its peers.
+   */
   passedOver(op: Op): void {
     this.startOp = op;
     this.current = null;
     this.known = false;
   }
 
-  /** For others who have restarted since the last entry: as GuestReport.inSync has it. */
+  /**
+   * The set as encoded in `GuestReport.inSync`, for peers that have restarted since the last in-sync entry.
+   */
   get told(): number {
     return !this.known ? -1 : this.current === null ? 0 : maskOf(this.current.members);
   }
 
-  /** A member that has read all that this one's log held at its start says what the set is. */
+  /**
+   * Learns the set from a peer's report, if it is not known here. The peer must have read at least as far as
+   * this replica's log reached at its start.
+   */
   hears({ inSync, asOf }: GuestReport): void {
     if (this.known || inSync < 0 || asOf < this.startOp) return;
     this.known = true;

@@ -1,20 +1,24 @@
 /**
- * Whether this member's link to the VM's LAN works in both directions, judged by the probe of native/plane/port/lan_probe.h.
+ * Decides whether this member's link to the VM's LAN works in both directions, from the beacons and ARP
+ * requests of native/plane/port/lan_probe.h.
  *
- * The link is in doubt if no peer's beacons arrive, or if every peer that listens misses this member's. Unless two peers
- * hear each other, that may as well be theirs or the network's fault, so a neighbour's ARP reply clears the doubt.
- * Silence counts only while the taps are read, and only on a LAN that has carried a probe of some member before.
+ * The link is suspected if no peer's beacons arrive, or if every listening peer misses this member's beacons.
+ * Unless two peers receive each other's beacons, the fault may just as well be theirs or the network's, so an
+ * ARP reply from a neighbour clears the suspicion.
+ *
+ * Silence counts only while the taps are being read, and only on a LAN that has carried some member's probe
+ * before.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember, maskOf } from './in-sync.js';
 
 export interface LanPeer {
   readonly node: NodeId;
-  /** When its beacon came last. */
+  /** When the peer's last beacon arrived. */
   readonly beaconAt: Milliseconds;
-  /** As bits, the members whose beacons it misses; null: it does not read its taps. */
+  /** A bit mask of the members whose beacons the peer misses; null: it is not reading its taps. */
   readonly misses: number | null;
-  /** As `LanLink.proven`. */
+  /** The peer's own value of `LanLink.proven`. */
   readonly proven: boolean;
 }
 
@@ -23,20 +27,24 @@ export interface LanFacts {
   readonly listenedMs: Milliseconds;
   /** Reachable members that send beacons. */
   readonly peers: readonly LanPeer[];
+  /** When a neighbour last replied to an ARP request; 0: none has. */
   readonly answeredAt: Milliseconds;
-  /** Clients' frames arrive, so beacons that do not were dropped for load. */
+  /** Frames from clients are arriving, so missing beacons were dropped because of load. */
   readonly loaded: boolean;
   readonly leads: boolean;
 }
 
 export class LanLink {
-  /** As bits: the members whose beacons are missing. */
+  /** A bit mask of the members whose beacons do not arrive here. */
   misses = 0;
   suspected = false;
   isDown = false;
-  /** Nothing shows that the link is at fault here, and not at its only peer. */
+  /** No beacons arrive, but nothing shows that the fault is in this member's link and not in its peer's. */
   mayBePeers = false;
-  /** The LAN has carried a beacon or an ARP reply to some member. One that filters them tells nothing by silence. */
+  /**
+   * The LAN has delivered a beacon or an ARP reply to some member. Until then silence proves nothing, because
+   * the LAN may filter the probes.
+   */
   proven = false;
   private readonly self: NodeId;
   private readonly silentMs: Milliseconds;
@@ -68,14 +76,16 @@ export class LanLink {
     const beaconsCame = peers.some(({ beaconAt }) => beaconAt > 0);
     this.proven ||= beaconsCame || answeredAt > 0 || peers.some(({ proven }) => proven);
 
-    // The neighbour that replies may be another VM of this host.
-    const alone = reachEachOther(listeners) && (beaconsCame || sendsNothing);
-    const answered = answeredAt !== this.answeredAt && !alone;
+    // If the peers reach each other, the fault is local. An ARP reply then does not clear the suspicion,
+    // because it may come from another VM on this host.
+    const isLocalFault = reachEachOther(listeners) && (beaconsCame || sendsNothing);
+    const answered = answeredAt !== this.answeredAt && !isLocalFault;
     this.answeredAt = answeredAt;
-    this.mayBePeers = !alone && silent.length === peers.length;
+    this.mayBePeers = !isLocalFault && silent.length === peers.length;
     this.unansweredMs = this.suspected && !answered ? this.unansweredMs + listenedMs : 0;
-    // Where both ends find a fault, the backup's must be known first, or the primary would hand over to it.
-    const limitMs = leads && !alone ? this.silentMs : this.silentMs / 2;
+    // If both ends find a fault, the backup must report its own first. Otherwise the primary would hand over
+    // to that backup.
+    const limitMs = leads && !isLocalFault ? this.silentMs : this.silentMs / 2;
     this.isDown = this.proven && this.unansweredMs >= (this.isDown ? 1 : limitMs);
   }
 }

@@ -1,31 +1,32 @@
 /**
- * Leader placement: whether the primary should transfer leadership to a member that suits better.
+ * Leader placement: decides whether the primary should transfer leadership to a better suited member.
  *
- * | The primary's host | Moves to |
+ * | The primary's host | Leadership moves to |
  * | --- | --- |
  * | is loaded to `highPercent` or more | a member loaded to `lowPercent` or less, of any priority |
  * | otherwise | a member of higher priority, loaded to `lowPercent` or less if load counts |
  *
- * Leadership cannot oscillate on constant facts: each member states its own priority, so all see one order; a host that
- * was left for its load is no target until that has fallen through the gap between the two thresholds; and the load
- * leaves out this VM's own, which would move with it. Changing facts are damped by `sustainMs` and `cooldownMs`.
+ * Leadership cannot oscillate while the facts are constant, for three reasons. Each member reports its own
+ * priority, so all see the same order. A host that was left because of its load is no target until that load
+ * has fallen from `highPercent` to `lowPercent`. And the load excludes this VM's own, which would move with
+ * leadership. `sustainMs` and `cooldownMs` damp the effect of changing facts.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { HostOffer } from '../wire/placement-mail.js';
 
 export interface PlacementOptions {
-  /** A member must suit better for so long without a break. */
+  /** A member must be better suited for this long without interruption. */
   readonly sustainMs: Milliseconds;
-  /** After this replica has become primary, or has tried a transfer, it stays for so long. */
+  /** No transfer starts for this long after this replica has become primary, or has attempted a transfer. */
   readonly cooldownMs: Milliseconds;
-  /** null: load does not count. */
+  /** The thresholds for the hosts' load; null: placement ignores load. */
   readonly load: { readonly highPercent: number; readonly lowPercent: number } | null;
 }
 
 export interface Candidate extends HostOffer {
   readonly node: NodeId;
-  /** It could take over now, or after one checkpoint. */
+  /** The member could become primary now, or after one checkpoint. */
   readonly ready: boolean;
 }
 
@@ -60,7 +61,7 @@ export class LeaderPlacement {
   /** To be called at regular intervals. `facts` is null while this replica is not the primary. */
   look(now: Milliseconds, facts: PlacementFacts | null): Move | null {
     const view = facts?.view ?? null;
-    if (view !== this.view) this.rest(now);
+    if (view !== this.view) this.startCooldown(now);
     this.view = view;
     if (facts === null) return null;
     const moves = facts.candidates.flatMap((to) => this.moveTo(to, facts.own) ?? []);
@@ -71,16 +72,19 @@ export class LeaderPlacement {
     const [best] = moves
       .filter(({ to }) => to.ready && now - this.betterSince.get(to.node)! >= this.options.sustainMs)
       .sort((a, b) => b.to.priority - a.to.priority || (a.to.loadPercent ?? 0) - (b.to.loadPercent ?? 0));
-    if (best !== undefined) this.rest(now);
+    if (best !== undefined) this.startCooldown(now);
     return best ?? null;
   }
 
-  private rest(now: Milliseconds): void {
+  private startCooldown(now: Milliseconds): void {
     this.staysUntil = now + this.options.cooldownMs;
     this.betterSince.clear();
   }
 
-  /** An unknown load is no reason to leave, and no place to go to. */
+  /**
+   * Returns the move to `to`, if that member is better suited. If load counts, a host with an unknown load is
+   * never a target, and the primary does not treat its own unknown load as high.
+   */
   private moveTo(to: Candidate, own: HostOffer): Move | null {
     const { load } = this.options;
     if (load !== null && (to.loadPercent ?? Infinity) > load.lowPercent) return null;

@@ -4,24 +4,27 @@ import { majorityOf } from './protection.js';
 import type { MemberVerdict, Verdict } from './verdict.js';
 
 export interface Transition {
-  /** The voters of other memberships that may be in force after a failover: a proposed one, and those of members that lag. */
+  /**
+   * The voters of each other membership that may be in effect after a failover: a proposed membership, and
+   * the older ones that lagging members still have.
+   */
   readonly electorates: readonly (readonly NodeId[])[];
-  /** Learners that could vote now. */
+  /** The learners that have caught up, and so could vote now. */
   readonly caughtUp: readonly NodeId[];
 }
 
-/** The verdict promises only what holds under each of the memberships. */
+/** Lowers the verdict's `tolerated` to what holds under every membership of the change. */
 export function throughout(verdict: Verdict<NodeId>, self: NodeId, change: Transition): Verdict<NodeId> {
-  const under = (voters: readonly NodeId[]): number => {
+  const toleratedUnder = (voters: readonly NodeId[]): number => {
     const members = verdict.members.filter(({ node }) => voters.includes(node));
     const votes = votesOf(members) + change.caughtUp.filter((node) => voters.includes(node)).length;
     return Math.max(0, Math.min(votes - majorityOf(voters.length), backupsOf(members, self)));
   };
-  const tolerated = Math.min(...change.electorates.map(under));
+  const tolerated = Math.min(...change.electorates.map(toleratedUnder));
   return tolerated < verdict.tolerated ? { ...verdict, tolerated, membershipChanging: true } : verdict;
 }
 
-/** Why the primary `self` cannot do without the voter `node` now; null: it can. */
+/** Returns why the primary `self` cannot remove the voter `node` now, or null if it can. */
 export function removalObstacle(
   { members }: Verdict<NodeId>,
   self: NodeId,
@@ -36,7 +39,10 @@ export function removalObstacle(
   return backupsOf(rest, self) < wanted ? 'too few of the remaining backups are in sync' : null;
 }
 
-/** f of 2f+1 voters. An even number keeps the backups of the next odd one. */
+/**
+ * The number of backups that full protection needs: f, for 2f+1 voters. An even number of voters needs as
+ * many as the next higher odd number.
+ */
 export function backupsWanted(voters: number): number {
   return majorityOf(voters) - 1;
 }

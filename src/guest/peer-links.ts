@@ -6,7 +6,7 @@ import { hasMember } from './in-sync.js';
 /** `to` does not receive from `from`. */
 export type DeadLink = readonly [from: NodeId, to: NodeId];
 
-/** Between members that the primary itself receives from. */
+/** Returns the dead links among the members in `reports`, which are those that the primary receives from. */
 export function deadLinks(reports: ReadonlyMap<NodeId, Pick<GuestReport, 'reaches'>>): DeadLink[] {
   return [...reports].flatMap(([to, { reaches }]) =>
     [...reports.keys()]
@@ -15,11 +15,14 @@ export function deadLinks(reports: ReadonlyMap<NodeId, Pick<GuestReport, 'reache
   );
 }
 
-/** The members not to count on, so that all others could elect a primary among themselves. */
+/**
+ * Returns members to leave out, so that the rest have no dead link and could elect a primary among
+ * themselves. The member with the most dead links is left out first.
+ */
 export function cutMembers(links: readonly DeadLink[]): NodeId[] {
   if (links.length === 0) return [];
-  const share = (node: NodeId): number => links.filter((link) => link.includes(node)).length;
-  // Of a single dead link, the sender.
-  const worst = links.flat().reduce((one, other) => (share(other) > share(one) ? other : one));
+  const deadLinksOf = (node: NodeId): number => links.filter((link) => link.includes(node)).length;
+  // A tie goes to the first member. For a single dead link, that is the sender.
+  const worst = links.flat().reduce((one, other) => (deadLinksOf(other) > deadLinksOf(one) ? other : one));
   return [worst, ...cutMembers(links.filter((link) => !link.includes(worst)))];
 }

@@ -1,6 +1,7 @@
 /**
- * Computes the verdict (verdict.ts). After any n hosts have died, a majority must still vote and one in-sync guest
- * must be left, so n is the smaller of the spare votes and the spare in-sync guests. Only members that are ready count.
+ * Computes the verdict (verdict.ts). The VM tolerates n failures if, after any n hosts have died, a majority
+ * can still vote and one in-sync guest is left. So n is the smaller of the spare votes and the spare in-sync
+ * guests. Members that have a fault do not count.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -14,19 +15,22 @@ export interface ProtectionFacts {
   readonly members: readonly RankedMember[];
   /** Backups that acknowledge this view's log. */
   readonly following: readonly NodeId[];
-  /** Targets of running sessions. A `staged` one has its old state or the new one at every moment. */
+  /**
+   * The targets of running resyncs. A `staged` target has a consistent guest at every moment: the old state
+   * or the new one.
+   */
   readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
-  /** Why a member's host cannot continue the primary's guest; null: it can. */
+  /** Returns why a member's CPU cannot run the primary's guest, or null if it can. */
   readonly cpuMismatch?: (node: NodeId) => string | null;
-  /** Members that others do not receive from (peer-links.ts). */
+  /** Members that do not count because of dead links to or from other members (peer-links.ts). */
   readonly cut?: readonly NodeId[];
   /** Voters that could not commit a new view promptly (vote-lag.ts). */
   readonly lags?: ReadonlyMap<NodeId, Milliseconds>;
   /** The primary is cut off from the VM's LAN. */
   readonly disconnected?: boolean;
-  /** The oldest output has waited for too long, for whatever reason. */
+  /** The oldest held output has waited for too long, for whatever reason. */
   readonly outputBlocked?: boolean;
-  /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
+  /** An in-sync set that is proposed, and may be committed at any moment; null: there is none. */
   readonly proposed: readonly NodeId[] | null;
   /** Why the primary's guest does not serve, apart from `whenUnprotected`. */
   readonly outage: Verdict<NodeId>['outage'];
@@ -69,7 +73,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   return { serving: outage === null, tolerated, designed, outage, members };
 }
 
-/** The guest runs and its gate is open, and yet no client gets a response. */
+/** Returns why no client gets a response although the guest runs and its gate is open; null: clients do. */
 function whyUnreachable({ disconnected, outputBlocked }: ProtectionFacts): Verdict<NodeId>['outage'] {
   if (disconnected === true) return 'disconnected';
   return outputBlocked === true ? 'blocked' : null;
@@ -105,12 +109,12 @@ function lagging(standing: MemberStanding, lagMs: Milliseconds): ReturnType<type
   };
 }
 
-/** The first fault, unless that follows from another. */
+/** Returns the fault to report: the first one, unless it is a consequence of another. */
 function causeOf(all: readonly MemberFault[]): MemberFault | undefined {
   return all[0] === 'LOG_VOLUME_FAILED' && all.includes('LOG_VOLUME_FULL') ? 'LOG_VOLUME_FULL' : all[0];
 }
 
-/** It is in sync, whether or not it is ready. */
+/** Whether the member is in sync and its CPU can run the guest, even if its host has a fault. */
 function holdsState(member: RankedMember, facts: ProtectionFacts): boolean {
   return standingOf(member, facts) === 'in-sync' && (facts.cpuMismatch?.(member.node) ?? null) === null;
 }
@@ -124,7 +128,7 @@ function standingOf(
   const { phase, conditions } = report;
   const target = facts.targets.get(node);
   if (phase === 'quarantined' || conditions.some((one) => faults.includes(one))) return 'faulty';
-  // One that had no guest before has yet to show that it can load one.
+  // A member that had no guest before has yet to prove that it can load a checkpoint.
   if (phase === 'applying' && set === 'in') return report.bootOp === 0 ? 'syncing' : 'in-sync';
   if (phase === 'applying') return 'out-of-sync';
   if (phase === 'booting' || phase === 'receiving') return 'syncing';

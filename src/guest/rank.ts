@@ -1,4 +1,7 @@
-/** What a member's guest is good for in a failover. Elections, boots, the guard and the verdict all go by this one ranking. */
+/**
+ * Ranks a member's guest by its eligibility for failover. Elections, boots, the guard and the verdict all use
+ * this one ranking.
+ */
 import type { NodeId } from '../consensus/types.js';
 import { faultsOf, impairmentOf, impairments } from '../health/faults.js';
 import type { GuestReport } from '../wire/engine-mail.js';
@@ -6,30 +9,36 @@ import type { Op } from '../wire/viewstamp.js';
 import type { SetMembership } from './in-sync.js';
 
 export type Rank =
-  /** In sync and running. */
+  /** The guest is in sync and running. */
   | 'eligible'
-  /** In sync, but impaired (src/health/faults.ts). It takes over when no member is eligible; nothing is lost by that. */
+  /**
+   * The guest is in sync, but the member is impaired (src/health/faults.ts). It serves only if no member is
+   * eligible. No state is lost by that.
+   */
   | 'last-resort'
-  /** It is between states, and will soon have another rank without anybody's help. */
+  /** The guest is in transition, for example booting or being resynced, and will soon have another rank. */
   | 'pending'
-  /** It runs, and may lack what clients were told. It serves only on an operator's word. */
+  /** The guest runs, but may lack state that clients have seen. It serves only if an operator chooses it. */
   | 'stale'
-  /** It is proven to have no guest. */
+  /** The member is proven to have no guest. */
   | 'none'
-  /** It may have a guest, and there is no fresh evidence. */
+  /** The member may have a guest, and there is no recent evidence either way. */
   | 'unknown';
 
 export interface MemberFacts {
   readonly node: NodeId;
   readonly witness: boolean;
-  /** null: the member is silent. */
+  /** The member's latest report; null: it is unreachable. */
   readonly report: GuestReport | null;
   readonly set: SetMembership;
-  /** The newest entry by which it may have got a guest that it has not disowned since (holders.ts); 0: none. */
+  /**
+   * The op of the newest entry that may have given the member a guest, unless it has reported since that it
+   * has none (holders.ts); 0: it has no guest.
+   */
   readonly mayHoldSince: Op;
-  /** It has been silent for so long that a VM with disks boots without it. */
+  /** The member has been unreachable for so long that a VM with disks may boot without it. */
   readonly overdue: boolean;
-  /** This primary cannot continue its log, so it cannot lead either. */
+  /** This primary cannot bring the member's log up to date, so the member cannot become primary either. */
   readonly apart: boolean;
 }
 
@@ -37,22 +46,23 @@ export interface RankedMember extends MemberFacts {
   readonly rank: Rank;
 }
 
-/** `endedOp`: the newest boot or halt in the log. */
+/** `endedOp`: the op of the newest boot or halt in the log. */
 export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, endedOp: Op): Rank {
   const unproven = mayHoldSince > 0 ? 'unknown' : 'none';
   if (report === null || apart) return unproven;
   const { phase, conditions, bootOp, syncOp, asOf } = report;
-  // A resync may wait for ever on a volume that hangs.
+  // A resync onto a hung volume may never finish, so a blocked member outside the set is not `pending`.
   if (phase === 'receiving' || phase === 'applying')
     return set === 'out' && impairmentOf(report) === impairments.blocked ? unproven : 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
-  // It needs no known set: as a primary its member reads the whole log, and drops the guest if that is stale.
+  // An adopted guest qualifies even while the in-sync set is unknown: if its member becomes primary, it reads
+  // the entire log, and drops the guest if it is stale.
   if (phase === 'adopted') return set === 'out' ? unproven : 'last-resort';
   if (set === 'in' && !conditions.includes('stale'))
     return impairmentOf({ faults: faultsOf(report) }) > impairments.none ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';
-  // A checkpoint may have reached it since it reported.
+  // If the report is older than the member's last `vm-sync`, its guest may no longer be stale.
   return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';
 }
 

@@ -1,8 +1,10 @@
 /**
- * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, and its backups.
+ * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, its
+ * shape, and the schedule of `falcon backup`.
  *
- * It changes only by entries of the log. The log is truncated, and is not replayed at a start, so members also store
- * the record and send it to each other. Every part only grows, so records merge in any order.
+ * Only log entries change the record. The log is truncated, and is not replayed at a start, so members also
+ * store the record and send it to each other. Every part of it is monotonic, so records can be merged in any
+ * order.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
@@ -16,7 +18,7 @@ import { desiredStates, haltCauses } from './verdict.js';
 import type { DesiredState, HaltCause } from './verdict.js';
 
 export interface PowerOrder {
-  /** Orders are ordered by the view that made them, then by their count. */
+  /** Of two orders, the one from the later view wins, and within a view the one with the higher `count`. */
   readonly view: View;
   readonly count: number;
   readonly desired: DesiredState;
@@ -38,7 +40,7 @@ export interface DiskSize {
   readonly sizeMiB: number;
 }
 
-/** What it does not name is as the configuration has it. */
+/** For anything that the record does not contain, the configuration applies. */
 export interface ClusterRecord {
   readonly power: PowerOrder;
   readonly hosts: readonly MemberHost[];
@@ -48,7 +50,7 @@ export interface ClusterRecord {
   readonly backupRun?: ArchiveRun;
 }
 
-/** An entry of the log: a record to merge. With `halt` it also ends every guest. */
+/** A log entry that carries a record to merge. If it has `halt`, it also stops every guest. */
 export interface RecordEntry extends ClusterRecord {
   readonly halt?: HaltCause;
 }
@@ -59,7 +61,10 @@ export const emptyRecord: ClusterRecord = {
   disks: [],
 };
 
-/** `down` lapses with its view: a cluster that is started again runs its VM. */
+/**
+ * Returns the desired power state in `view`. `down` holds only in the view that ordered it, so that a cluster
+ * that is started again runs its VM.
+ */
 export function desiredIn({ power }: ClusterRecord, view: View): DesiredState {
   return power.desired === 'down' && power.view !== view ? 'running' : power.desired;
 }

@@ -1,9 +1,14 @@
-/** The schedule of a VM's backups and their last outcome, as parts of the cluster record (record.ts). Times are milliseconds since 1970. */
+/**
+ * The schedule of `falcon backup` and the outcome of its last run, as parts of the cluster record
+ * (record.ts). Times are milliseconds since 1970.
+ */
 import { bounds } from '../lib/bounds.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 
-/** Ordered by the view that made it, then by its count. */
+/**
+ * Of two such values, the one from the later view wins, and within a view the one with the higher `count`.
+ */
 interface Ordered {
   readonly view: View;
   readonly count: number;
@@ -11,39 +16,48 @@ interface Ordered {
 
 export interface Schedule {
   readonly everyMs: number;
-  /** As src/api/archive/target.ts has it, and the id of the repository there. */
+  /** Where backups go, in the syntax of src/api/archive/target.ts, and the id of the repository there. */
   readonly target: string;
   readonly repository: string;
   readonly keepDaily: number;
   readonly keepWeekly: number;
-  /** Backups begin so long after midnight UTC, and at whole intervals from then. Absent: an interval after the last. */
+  /**
+   * Backups start this long after midnight UTC, and at multiples of the interval from then. If absent, each
+   * starts one interval after the previous one.
+   */
   readonly timeOfDayMs?: number | undefined;
-  /** Absent: no limit. */
+  /** The limit on a backup's transfer rate; absent: there is none. */
   readonly rateMiBPerSecond?: number | undefined;
 }
 
 export const dayMs = 86_400_000;
 
-/** Only such an interval meets the same time of day again. */
+/** Whether the interval divides a day or is a multiple of one. Only then does a time of day recur. */
 export function fitsDays(everyMs: number): boolean {
   return dayMs % everyMs === 0 || everyMs % dayMs === 0;
 }
 
 export interface ScheduleOrder extends Ordered {
-  /** null: it is off. */
+  /** null: scheduled backups are off. */
   readonly schedule: Schedule | null;
   /** When backups to this repository began. */
   readonly since: number;
-  /** When damage of the disks was last found or repaired, also without a schedule. Older members pass it on only here. */
+  /**
+   * When damage to the disks was last found or repaired. It is set even without a schedule: it is stored here
+   * because older members pass on no new field elsewhere in the record.
+   */
   readonly diskDamageAt?: number;
   /** A check has found that the members' disks differ, and none has found them all equal since. */
   readonly disksDiffer?: boolean;
 }
 
-/** A point builds only on one with the same origin. See src/daemon/archive/chains.ts. */
+/**
+ * An incremental backup point may build only on a point with the same origin. See
+ * src/daemon/archive/chains.ts.
+ */
 export interface DiskOrigin {
   readonly diskDamageAt?: number | undefined;
-  /** The member that was read, while the members' disks differ. */
+  /** The member whose disks were read. It is set only while the members' disks differ. */
   readonly readFrom?: string | undefined;
 }
 
@@ -51,15 +65,15 @@ export function diskOrigin(order: ScheduleOrder | undefined, node: string): Disk
   return { diskDamageAt: order?.diskDamageAt, readFrom: order?.disksDiffer === true ? node : undefined };
 }
 
-/** What a backup that was stored has to report besides. */
+/** Additional findings of a backup that was stored successfully. */
 export interface ArchiveFindings {
-  /** Such as a pruning that has failed. */
+  /** Problems that did not fail the backup, such as failed pruning. */
   readonly warnings: readonly string[];
   /** Why the point is only crash-consistent despite a guest agent. */
   readonly crashReason: string | null;
   /** How many points cannot be restored. */
   readonly damaged: number;
-  /** ISO 8601: the least recent verification among the other points; null: it is not known. */
+  /** The time of the least recent verification among the other points, in ISO 8601; null: it is not known. */
   readonly verifiedAt: string | null;
 }
 
@@ -68,11 +82,11 @@ export interface ArchiveRun extends Ordered {
   readonly startedAt: number;
   readonly endedAt: number;
   readonly ok: boolean;
-  /** What it has stored, or why it has failed. */
+  /** What the run has stored, or why it has failed. */
   readonly detail: string;
-  /** When the last run began that succeeded; 0: none has. */
+  /** When the last successful run began; 0: none has succeeded. */
   readonly succeededAt: number;
-  /** Of that run. Earlier releases record none. */
+  /** The findings of the last successful run. Earlier releases record none. */
   readonly findings?: ArchiveFindings;
 }
 
@@ -84,15 +98,18 @@ export function later<T extends Ordered>(known: T | undefined, other: T | undefi
   return (other.view - known.view || other.count - known.count) > 0 ? other : known;
 }
 
-/** Runs to an earlier repository do not count. */
+/** Returns `run` if it wrote to the schedule's repository. Runs to an earlier repository do not count. */
 export function lastRunOf({ repository }: Schedule, run: ArchiveRun | undefined): ArchiveRun | null {
   return run?.repository === repository ? run : null;
 }
 
-/** A time that seems to lie in the future was stamped by a wrong clock, and delays nothing. */
+/**
+ * Returns when the next backup is due. A recorded time that lies more than an interval in the future came
+ * from a wrong clock, so the backup is due at once.
+ */
 export function dueAt(schedule: Schedule, since: number, run: ArchiveRun | null, now: number): number {
   const { timeOfDayMs } = schedule;
-  // An earlier release may have stored an interval that ends beyond any date.
+  // An earlier release may have stored an interval that is too long for a valid date.
   const everyMs = Math.min(schedule.everyMs, bounds.scheduleEveryMaxMs);
   if (Math.max(run?.startedAt ?? since, run?.endedAt ?? 0) > now + everyMs) return now;
   if (run?.ok === false) return run.endedAt + Math.min(everyMs, bounds.scheduleRetryMs);
@@ -102,7 +119,7 @@ export function dueAt(schedule: Schedule, since: number, run: ArchiveRun | null,
   return timeOfDayMs + (Math.floor((after - timeOfDayMs) / stepMs) + 1) * stepMs;
 }
 
-/** Overdue: no backup has succeeded that began within the last two intervals. */
+/** The schedule is `overdue` if no successful backup began within the last two intervals. */
 export function stateOf(
   schedule: Schedule,
   since: number,
@@ -172,7 +189,7 @@ function areTexts(values: readonly unknown[]): boolean {
   return values.every((one) => typeof one === 'string');
 }
 
-/** As far as a date can be made of them. */
+/** Whether all values are timestamps small enough to be converted to dates. */
 function areTimes(values: readonly unknown[]): boolean {
   return areCounts(values) && values.every((one) => one < 2 ** 47);
 }

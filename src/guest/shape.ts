@@ -1,8 +1,10 @@
 /**
- * The VM's shape: its memory, vCPUs, disks and NICs. A change waits in the cluster record until the next cold boot.
+ * The VM's shape: its memory, vCPUs, disks and NICs. A change waits in the cluster record until the next cold
+ * boot.
  *
- * The primary then commits the new shape in place of that boot. Every member restarts with it, and the next primary boots
- * the VM. Members of different shapes refuse each other's connections, so no checkpoint or failover crosses a change.
+ * The primary then commits the new shape instead of booting. Every member restarts with that shape, and the
+ * next primary boots the VM. Members with different shapes refuse each other's connections, so no checkpoint
+ * or failover crosses a change.
  */
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
@@ -10,22 +12,22 @@ import type { View } from '../wire/viewstamp.js';
 export interface Shape {
   /** Equal for members whose guests have the same devices. */
   readonly id: string;
-  /** Opaque here; see src/api/directory/vm-shape.ts. */
+  /** The encoded shape, which this module does not interpret. See src/api/directory/vm-shape.ts. */
   readonly spec: string;
 }
 
 export interface ShapeOrder {
-  /** Orders are ordered by the view that made them, then by their count. */
+  /** Of two orders, the one from the later view wins, and within a view the one with the higher `count`. */
   readonly view: View;
   readonly count: number;
   readonly current: Shape;
-  /** What the next cold boot changes to. */
+  /** The shape that takes effect at the next cold boot; null: no change is pending. */
   readonly next: Shape | null;
   /** Ids of the shapes that `current` has replaced, the newest first. */
   readonly earlier: readonly string[];
 }
 
-/** Sent in the hello of a member that has `order.current`. */
+/** Sent in the handshake by a member that runs with the shape `order.current`. */
 export interface ShapeOffer {
   readonly order: ShapeOrder;
   readonly view: View;
@@ -40,7 +42,10 @@ export function isLaterOrder(one: ShapeOrder | undefined, than: ShapeOrder | und
   return (one.view - than.view || one.count - than.count) > 0;
 }
 
-/** An edit of the configuration while the cluster was down voids a change that was pending. */
+/**
+ * Returns the shape that the next cold boot changes to, if any. Editing the configuration while the cluster
+ * is down cancels a pending change.
+ */
 export function pendingShape(order: ShapeOrder | undefined, ownId: string): Shape | null {
   return order?.current.id === ownId ? order.next : null;
 }
@@ -54,15 +59,18 @@ export function orderOf(before: ShapeOrder | undefined, current: Shape, next: Sh
   };
 }
 
-/** What a primary has to commit before it may boot the VM; null: nothing. */
+/** Returns the order that a primary must commit before it may boot the VM, or null if there is none. */
 export function orderBeforeBoot(order: ShapeOrder | undefined, own: Shape): OrderBody | null {
   if (order === undefined) return null;
-  // A majority was given this shape while the cluster was down.
+  // The configuration of a majority was changed to this shape while the cluster was down.
   if (order.current.id !== own.id) return orderOf(order, own, null);
   return order.next === null ? null : orderOf(order, order.next, null);
 }
 
-/** Whether a member restarts with `learned.current`. One whose configuration was edited since keeps the edit. */
+/**
+ * Whether a member must restart with the shape `learned.current`. A member whose configuration was edited
+ * since keeps the edit.
+ */
 export function followsOrder(known: ShapeOrder | undefined, learned: ShapeOrder, ownId: string): boolean {
   if (!isLaterOrder(learned, known) || learned.current.id === ownId) return false;
   return known?.current.id === ownId || learned.earlier.includes(ownId);
@@ -76,8 +84,10 @@ export interface OfferFacts {
 }
 
 /**
- * `adopt`: this member missed a change. `supersede`: the change reached a minority only, and the VM has continued without
- * it in a later view. A running VM is never stopped for that.
+ * Decides what to do about a peer that offers another shape.
+ *
+ * `adopt`: this member has missed a change. `supersede`: the change reached only a minority, and the VM has
+ * continued without it in a later view. A running VM is never stopped for such a change.
  */
 export function judgeOffer({ order, view }: ShapeOffer, own: OfferFacts): 'ignore' | 'adopt' | 'supersede' {
   if (!isLaterOrder(order, own.known) || order.current.id === own.ownId) return 'ignore';

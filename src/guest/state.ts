@@ -1,21 +1,26 @@
-/** The states of one replica's guest, and the transitions between them. Each state holds only its own data. */
+/**
+ * The states of one replica's guest, and the transitions between them. Each state holds only its own data.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 
-/** Until when each condition holds. */
+/** For each condition of the guest, the time at which it expires. */
 export type Conditions = ReadonlyMap<GuestCondition, Milliseconds>;
 
 export interface Running {
   readonly phase: 'running';
   readonly bootOp: Op;
-  /** Its last checkpoint; 0: it was booted here. */
+  /** The op of the last checkpoint that the guest has loaded; 0: it was booted here, and has loaded none. */
   readonly syncOp: Op;
   readonly since: Milliseconds;
-  /** What its claim to the VM's state rests on: its own boot, a checkpoint, an operator's word, or having served. */
+  /**
+   * Why the guest is believed to have the VM's state: it was booted here, has loaded a checkpoint, was chosen
+   * by an operator, or has served clients.
+   */
   readonly basis: 'boot' | 'checkpoint' | 'operator' | 'served';
-  /** Frames from the network are proposed when this replica leads. */
+  /** Input is admitted: if this replica is the primary, it accepts frames from the network. */
   readonly admitted: boolean;
   readonly conditions: Conditions;
 }
@@ -26,44 +31,52 @@ export interface Halted {
   readonly bootOp: Op;
   readonly syncOp: Op;
   readonly cause: 'reset' | 'poweroff';
-  /** A backup's halt may be a fault of its own. The primary's is the VM's. */
+  /** The replica's role at the halt. A backup's halt may be a local fault. The primary's halt is the VM's. */
   readonly as: 'primary' | 'backup';
   readonly since: Milliseconds;
   readonly conditions: Conditions;
 }
 
-/** Frozen after a fault, and kept to be examined. */
+/** The guest was frozen after a fault, and is kept for examination. */
 export interface Quarantined {
   readonly phase: 'quarantined';
   readonly reason: string;
   readonly since: Milliseconds;
-  /** A fault of the guest ends with the VM's next boot. One of the host waits for an operator. */
+  /**
+   * After a fault of the guest, the quarantine ends with the VM's next boot. After a fault of the host, it
+   * waits for an operator.
+   */
   readonly fault: 'guest' | 'host';
   readonly dumped: boolean;
 }
 
-/** It has outlived the last daemon, and may be the VM's newest state (adoption.ts). It is paused, and takes no input. */
+/**
+ * The guest has outlived the previous daemon, and may have the VM's newest state (adoption.ts). It is paused,
+ * and gets no input.
+ */
 export interface Adopted {
   readonly phase: 'adopted';
   readonly bootOp: Op;
-  /** Its hypervisor is attached to this daemon, and could resume it. */
+  /** This daemon is attached to the guest's hypervisor, and could resume the guest. */
   readonly attached: boolean;
 }
 
 export type GuestState =
-  /** `crashed`: the last guest ended without having been told to. */
+  /** There is no guest. `crashed`: the last one exited unexpectedly. */
   | { readonly phase: 'absent'; readonly crashed: boolean }
   | { readonly phase: 'booting'; readonly bootOp: Op }
   | Running
-  /** A resync writes its memory in place: it is worth nothing if the source dies. */
+  /** A resync writes the guest's memory in place, so the guest is unusable if the source dies. */
   | { readonly phase: 'receiving'; readonly conditions: Conditions }
-  /** It holds a complete checkpoint, and needs no other member to load it. */
+  /** The replica has received a complete checkpoint, and can load it without any other member. */
   | { readonly phase: 'applying'; readonly conditions: Conditions }
   | Halted
   | Quarantined
   | Adopted;
 
-/** The log can boot a guest in any state. */
+/**
+ * The allowed transitions. Every phase leads to `booting`, because a `vm-boot` entry can arrive at any time.
+ */
 const transitions: Readonly<Record<GuestPhase, readonly GuestPhase[]>> = {
   absent: ['booting', 'receiving', 'adopted'],
   booting: ['booting', 'absent', 'running', 'halted'],

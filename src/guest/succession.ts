@@ -1,11 +1,12 @@
 /**
- * Where the VM continues, as a primary decides it. Falcon never goes back to an older state on its own:
+ * The primary's decision about where the VM continues. Falcon never reverts to an older state on its own:
  *
- *   1. A guest of the in-sync set serves. src/health decides which.
- *   2. While a silent member may have such a guest, the VM waits for it.
- *   3. With none left, a VM with disks boots from disks that hold every acknowledged write (disk-origin.ts), or waits
- *      for them. Such disks also end the wait of rule 2 after a while.
- *   4. A VM without disks boots empty only when no guest at all is left. A stale one is for an operator to judge.
+ *   1. A guest of the in-sync set serves. src/health decides which one.
+ *   2. While an unreachable member may have such a guest, the VM waits for that member.
+ *   3. If no such guest is left, a VM with disks boots from disks that hold every acknowledged write
+ *      (disk-origin.ts), or waits for them. If such disks are available, the wait of rule 2 times out.
+ *   4. A VM without disks boots empty only when no guest at all is left. An operator decides whether to
+ *      continue with a stale guest.
  */
 import type { NodeId } from '../consensus/types.js';
 import { leastImpaired } from '../health/compare.js';
@@ -20,19 +21,22 @@ export interface SuccessionFacts {
   readonly self: NodeId;
   readonly own: GuestState;
   readonly members: readonly RankedMember[];
-  /** null: the VM has no disks. */
+  /** Whose disks a cold boot would use; null: the VM has no disks. */
   readonly origin: DiskOrigin | null;
-  /** The guest holds nothing that could be lost. */
+  /** The guest has no state worth keeping. */
   readonly expendable: boolean;
 }
 
 export type Succession =
-  /** This member's guest is the VM. */
+  /** The VM continues with the guest of member `node`. */
   | { readonly type: 'guest'; readonly node: NodeId }
   | { readonly type: 'pending' }
-  /** A cold boot on this member, which ends all stale guests. */
+  /** The VM cold-boots on member `node`, which stops all stale guests. */
   | { readonly type: 'boot'; readonly node: NodeId }
-  /** `stale`: the guests that an operator may continue with, the newest first; none: the alternative is a boot. */
+  /**
+   * The VM waits for `members`. `stale` lists the members whose guests an operator may choose instead, the
+   * newest first. If it is empty, the operator's alternative is a boot.
+   */
   | { readonly type: 'wait'; readonly members: readonly NodeId[]; readonly stale: readonly NodeId[] };
 
 export function decideSuccession(facts: SuccessionFacts): Succession {
@@ -56,7 +60,8 @@ function fromDisks(origin: DiskOrigin, members: readonly RankedMember[]): Succes
     (member) => (mayBeInSync(member) && !origin.chosen) || origin.awaited.includes(member.node),
   );
   if (origin.member !== null && awaited.length === 0) return { type: 'boot', node: origin.member };
-  // The disks that served last hold more than any stale guest does.
+  // The disks that served last hold newer state than any stale guest, so none is offered if they are
+  // available.
   return { type: 'wait', members: nodesOf(awaited), stale: origin.member === null ? staleOf(members) : [] };
 }
 

@@ -1,4 +1,4 @@
-/** What goes into the guest core (core.ts), and what comes out. Effects are carried out in their order. */
+/** The events and effects of `GuestCore` (core.ts). Effects are carried out in order. */
 import type { Milliseconds } from '../consensus/types.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
@@ -7,48 +7,57 @@ import type { Halted, Quarantined } from './state.js';
 
 export interface GuestOptions {
   readonly hasDisks: boolean;
-  /** Output waits for the in-sync set, so a member of it cannot fall behind clients. */
+  /** Output waits for the in-sync set, so a member of the set cannot lack state that clients have seen. */
   readonly outputWaits: boolean;
-  /** How long a halted guest is kept: its primary may halt too, or die before it does. */
+  /**
+   * How long a backup keeps a halted guest. The primary's guest may halt too, or the primary may die before
+   * that happens.
+   */
   readonly haltedMs: Milliseconds;
 }
 
 export type GuestEvent =
   // ---- from the log
-  /** A vm-boot entry. `here`: this replica boots a guest; otherwise it will get a checkpoint. */
+  /** A `vm-boot` entry. `here`: this replica boots a guest. Otherwise it gets one by an initial sync. */
   | { readonly type: 'vm-boot'; readonly op: Op; readonly here: boolean }
   /** The VM has halted: no guest outlives this entry. */
   | { readonly type: 'vm-halt'; readonly op: Op }
-  /** An in-sync entry. `chosen`: by it an operator has picked this guest. */
+  /** An in-sync entry. `chosen`: with this entry an operator has chosen the local guest to serve. */
   | { readonly type: 'set-changed'; readonly chosen: boolean }
-  /** Any in-sync entry: the primary of `view` may serve from here on. */
+  /** Any in-sync entry, even one that changes no set: the primary of `view` may serve from here on. */
   | { readonly type: 'served'; readonly view: View }
-  /** The entry by which the adopted guest of the primary of `view` continues. `own`: this replica leads that view. */
+  /**
+   * The entry after which the primary of `view` resumes its adopted guest. `own`: this replica is that
+   * primary.
+   */
   | { readonly type: 'adoption'; readonly op: Op; readonly view: View; readonly own: boolean }
-  /** This replica leads `view`, and its guest is the VM. */
+  /** This replica is the primary of `view`, and its guest has the VM's current state. */
   | { readonly type: 'leads'; readonly view: View }
-  /** The cluster takes input since this vm-boot. */
+  /** The cluster admits input for the guests of the `vm-boot` entry at `bootOp`. */
   | { readonly type: 'admitted'; readonly bootOp: Op }
   | { readonly type: 'gate-opened' }
   // ---- from the hypervisor
-  /** At the daemon's start: a guest has outlived the last one, and the recovered log does not rule it out. */
+  /**
+   * Sent at the daemon's start: a guest has outlived the previous daemon, and the recovered log does not show
+   * it to be stale.
+   */
   | { readonly type: 'found'; readonly mark: GuestMark }
   | { readonly type: 'ready'; readonly bootOp: Op }
   | { readonly type: 'halted'; readonly cause: Halted['cause']; readonly as: Halted['as'] }
-  /** `reason` begins with a code. */
+  /** `reason` begins with an error code. */
   | { readonly type: 'crashed'; readonly reason: string }
   // ---- from state transfer
   | { readonly type: 'overwritten' }
   | { readonly type: 'checkpoint-arrived' }
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
-  /** A passive guest holds an epoch of the primary whose view began at `op`. */
+  /** The passive guest holds an epoch of a new primary, whose view began at `op`. */
   | { readonly type: 'continued'; readonly op: Op }
-  /** A passive guest runs, from its checkpoint at `op`. */
+  /** The passive guest has become active, and runs from its checkpoint at `op`. */
   | { readonly type: 'activated'; readonly op: Op }
-  /** The guest is of no use any more. A quarantined one stays. */
+  /** The guest is no longer usable, and is stopped. A quarantined guest is kept. */
   | { readonly type: 'dropped' }
   // ---- from the guard and from operators
-  /** A time that has passed clears the condition. */
+  /** Sets a condition until the time `until`. A time that has already passed clears the condition. */
   | { readonly type: 'condition'; readonly condition: GuestCondition; readonly until: Milliseconds }
   | { readonly type: 'quarantine'; readonly reason: string; readonly fault: Quarantined['fault'] }
   | { readonly type: 'dumped' }
@@ -56,21 +65,30 @@ export type GuestEvent =
   | { readonly type: 'tick'; readonly leads: boolean };
 
 export type GuestEffect =
-  /** `evidence`: the guest before was quarantined for this, and its memory is to be saved first. */
+  /**
+   * Boots a guest. `evidence`, unless null, is why the previous guest was quarantined. That guest's memory
+   * must be dumped first.
+   */
   | { readonly type: 'start'; readonly bootOp: Op; readonly evidence: string | null }
-  /** Attaches to the guest that was found. It is `ready` then, and stays paused. */
+  /** Attaches to the guest that was found. The event `ready` follows, and the guest stays paused. */
   | { readonly type: 'adopt'; readonly bootOp: Op }
-  /** The adopted guest resumes behind the entry `op`. */
+  /** Resumes the adopted guest. It executes the entries after `op`. */
   | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
-  /** What the next daemon would find. It must be stored before any later effect is carried out. */
+  /**
+   * Stores the mark that the next daemon would find with the guest (adoption.ts). The mark must be stored
+   * before any later effect is carried out.
+   */
   | { readonly type: 'mark'; readonly mark: GuestMark | null }
   | { readonly type: 'stop' }
   | { readonly type: 'freeze' }
-  /** For the data plane: whether entries go to a guest. It ignores this if it has seen a vm-boot after `bootOp`. */
+  /**
+   * Sets whether the data plane delivers entries to a guest. The data plane ignores this if it has seen a
+   * `vm-boot` after `bootOp`.
+   */
   | { readonly type: 'deliver'; readonly mode: 'none' | 'running'; readonly bootOp: Op }
   | { readonly type: 'admit'; readonly admit: boolean }
   | { readonly type: 'trace'; readonly level: 'info' | 'warn' | 'error'; readonly text: string }
   /** The replica must stop. */
   | { readonly type: 'fail'; readonly why: string }
-  /** Always the last effect of a step: whoever carries it out may send further events. */
+  /** Always the last effect of a step, so its handler may send further events to the core. */
   | { readonly type: 'entered'; readonly phase: GuestPhase };

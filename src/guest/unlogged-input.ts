@@ -1,10 +1,13 @@
 /**
- * Whether this replica's guest may have input that is in no log, and that other members of the in-sync set lack.
+ * Tracks whether this replica's guest may have consumed input that is in no log, and that other members of
+ * the in-sync set therefore lack.
  *
- * A guest gets frames before their commit, and a later primary may cut them from the log. The guest would acknowledge them,
- * though no backup will ever get them from the log. So as a primary it relies only on backups that hold its own checkpoint.
- * A checkpoint passes such input on, unless its source had committed a set of such backups. That of a primary whose input
- * bypasses the log always does.
+ * A guest gets frames before they are committed, and a later primary may truncate them from the log. The
+ * guest would still acknowledge those frames, although no backup will ever get them from the log. So if this
+ * replica becomes primary, it relies only on backups that have loaded a checkpoint from it.
+ *
+ * A checkpoint passes such input on to its target, unless its source had already committed an in-sync set of
+ * such backups. A checkpoint from a primary whose input bypasses the log always passes it on.
  */
 import type { View } from '../wire/viewstamp.js';
 
@@ -23,17 +26,20 @@ export class UnloggedInput {
     this.cause = null;
   }
 
-  /** The guest becomes a checkpoint of the primary of `sourceView`. `setView`: of the last in-sync entry before it. */
+  /**
+   * Called when the guest loads a checkpoint from the primary of `sourceView`. `setView` is the view of the
+   * last in-sync entry before that checkpoint.
+   */
   loads(sourceView: View, setView: View | null): void {
     this.cause = setView === sourceView ? null : { sourceView };
   }
 
-  /** The guest becomes a checkpoint of a primary whose input may bypass the log. */
+  /** Called when the guest loads a checkpoint from a primary whose input may bypass the log. */
   loadsUnlogged(): void {
     this.cause = 'bypass';
   }
 
-  /** An in-sync entry of `view` is committed. `own`: this replica has proposed it. */
+  /** Called when an in-sync entry of `view` is committed. `own`: this replica proposed it. */
   setCommitted(view: View, own: boolean): void {
     if (own || (typeof this.cause === 'object' && this.cause?.sourceView === view)) this.cause = null;
   }

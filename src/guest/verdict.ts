@@ -1,6 +1,6 @@
 /**
- * The protection verdict: whether the VM serves, and how many host failures it tolerates. The primary computes it
- * (protection.ts) and publishes it in its status. Everything else reads it there.
+ * The protection verdict: whether the VM serves, and how many host failures it tolerates. The primary
+ * computes it (protection.ts) and publishes it in its status. Everything else reads it there.
  */
 import type { UnreadyCode } from '../health/faults.js';
 
@@ -19,15 +19,20 @@ export const haltCauses = ['reset', 'poweroff', 'cut'] as const;
 export type HaltCause = (typeof haltCauses)[number];
 
 export const memberStandings = [
-  /** Holds everything that clients were told, and can take over. */
+  /** The member has all state that clients have seen, and is eligible for failover. */
   'in-sync',
-  /** Runs a guest that needs a checkpoint first. Normal for a spare backup of a non-deterministic service. */
+  /**
+   * The member's guest needs a checkpoint before it could serve. That is normal for a spare backup of a
+   * non-deterministic service.
+   */
   'out-of-sync',
-  /** Boots, or receives its initial sync. */
+  /** The member's guest is booting, or is being written by an initial sync or a resync in place. */
   'syncing',
-  /** It is not ready (see `reason`), or its guest is frozen, unresponsive, or stalled on a disk error. */
+  /**
+   * The member has a fault (see `reason`), or its guest is frozen, unresponsive, or stalled on a disk error.
+   */
   'faulty',
-  /** Its host's CPU cannot continue the primary's guest. It only votes and stores the log. */
+  /** The member's CPU cannot run the primary's guest. The member only votes and stores the log. */
   'incompatible',
   'no-guest',
   'witness',
@@ -40,7 +45,7 @@ export const outages = [
   'booting',
   'waiting',
   'failover',
-  /** By `output.whenUnprotected: hold`. */
+  /** No backup is in sync, and `output.whenUnprotected: hold` holds all output. */
   'held',
   /** The primary's QEMU hangs, completes no checkpoint, or has paused for a disk error. */
   'stalled',
@@ -53,16 +58,18 @@ export const outages = [
 export interface MemberVerdict<Name> {
   readonly node: Name;
   readonly standing: MemberStanding;
-  /** Why it is `incompatible`, or not ready. */
+  /** Why the member is `incompatible`, or which fault it has. */
   readonly reason?: { readonly code: 'CPU_MISMATCH' | UnreadyCode; readonly detail: string };
-  /** With `LOG_LAGGING`: the age of the oldest entry that it has not stored. */
+  /** With `LOG_LAGGING`: the age of the oldest entry that the member has not stored. */
   readonly lagMs?: number;
-  /** It follows the log, and could elect a primary and commit its view now. */
+  /** The member follows the log, and could now help to elect a primary and to commit its view. */
   readonly votes: boolean;
   /**
-   * What stopping it now would cost. `quorum`: the others are no majority. `state`: no other member is in sync.
-   * `protection`: it is one of the last two in sync, and another guest could take its place after a checkpoint.
-   * null: it may stop.
+   * What the VM would lose if this member stopped now.
+   * `quorum`: the remaining members are not a majority.
+   * `state`: no other member is in sync.
+   * `protection`: it is one of the last two in sync, and a checkpoint would let another guest replace it.
+   * null: the member may stop.
    */
   readonly neededFor: 'quorum' | 'state' | 'protection' | null;
 }
@@ -70,13 +77,13 @@ export interface MemberVerdict<Name> {
 export interface Verdict<Name> {
   /** Clients get responses. */
   readonly serving: boolean;
-  /** Any so many hosts may die now without the loss of an acknowledged write or an open connection. */
+  /** Any this many hosts may die now without the loss of an acknowledged write or an open connection. */
   readonly tolerated: number;
   /** What `tolerated` is when all members are healthy. */
   readonly designed: number;
-  /** `tolerated` is lower until all reachable members have stored a change of the membership. */
+  /** Set while `tolerated` is reduced because not all reachable members have stored a membership change. */
   readonly membershipChanging?: true;
-  /** Why the VM does not serve; null: it does. */
+  /** Why the VM does not serve; null: it serves. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];

@@ -1,21 +1,22 @@
 /**
- * Whether each voter could commit a new view promptly. A view starts with an entry behind all others, so a member
- * whose log lags has to store all that it lacks first.
+ * Decides whether each voter could commit a new view promptly. A view starts with an entry at the end of the
+ * log, so a member whose log lags must first store everything that it lacks.
  *
- * A member's lag is the age of the oldest entry that it has not stored, counted from when the primary or a majority had.
- * Having caught up does not end it: the member must store a later entry in time.
+ * A member's lag is the age of the oldest entry that it has not stored, counted from when the primary or a
+ * majority had stored that entry. Merely catching up does not clear the lag: the member must also store a
+ * later entry in time.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { Op } from '../wire/viewstamp.js';
 
-/** Beyond this the samples are thinned. */
+/** The samples are thinned out when there are this many. */
 const samplesMax = 256;
 
 export interface Voter {
   readonly node: NodeId;
   readonly storedOp: Op;
-  /** As in its report. */
+  /** How long an fsync takes on the voter, according to its report. */
   readonly fsyncMs: Milliseconds;
 }
 
@@ -24,15 +25,15 @@ interface Sample {
   readonly at: Milliseconds;
 }
 
-/** For one view of the primary. */
+/** Tracks the voters' lag during one view of the primary. */
 export class VoteLags {
   private readonly limitMs: Milliseconds;
   private readonly startOp: Op;
   private samples: Sample[];
-  /** For each lagging voter, its lag and the newest entry when it was last seen late. */
+  /** For each lagging voter: its lag, and the op of the newest stored entry when it was last found late. */
   private readonly late = new Map<NodeId, { readonly lagMs: Milliseconds; readonly op: Op }>();
 
-  /** `startOp`: the view's first entry. */
+  /** `startOp`: the op of the view's first entry. */
   constructor(limitMs: Milliseconds, startOp: Op, now: Milliseconds) {
     this.limitMs = limitMs;
     this.startOp = startOp;
@@ -40,12 +41,14 @@ export class VoteLags {
   }
 
   /**
-   * `storedOp`: the newest entry that the primary or a majority has stored. Returns the voters that do not count, with
-   * their lag. A lag of 0 means that the voter has yet to store the view's first entry, and is not late.
+   * `storedOp`: the newest entry that the primary or a majority has stored. Returns the voters that could not
+   * commit a new view promptly, with their lag. A lag of 0 means that the voter is not late, but has yet to
+   * store the view's first entry.
    */
   update(now: Milliseconds, storedOp: Op, voters: readonly Voter[]): Map<NodeId, Milliseconds> {
     this.record(now, storedOp);
-    // Storage that is slow for most members delays every commit, and singles out nobody.
+    // The limit grows with the median fsync time: storage that is slow on most members delays every commit,
+    // and is not the fault of any one voter.
     const fsyncsMs = voters.map(({ fsyncMs }) => fsyncMs).sort((a, b) => a - b);
     const limitMs = this.limitMs + bounds.fsyncsPerEntry * (fsyncsMs[Math.floor(voters.length / 2)] ?? 0);
     const lags = new Map<NodeId, Milliseconds>();
@@ -59,7 +62,10 @@ export class VoteLags {
     return lags;
   }
 
-  /** Old samples grow sparse and are never all dropped, since a member may return with any part of the log. */
+  /**
+   * Adds a sample. Old samples are thinned out but never all dropped, because a member may return with a log
+   * that ends anywhere.
+   */
   private record(at: Milliseconds, op: Op): void {
     if (op <= this.samples.at(-1)!.op) return;
     if (this.samples.length >= samplesMax) this.samples = thinned(this.samples, at);
@@ -67,7 +73,10 @@ export class VoteLags {
   }
 }
 
-/** Keeps the first sample of each run whose ages differ by less than a fifth. It stands for the run's later entries too. */
+/**
+ * Merges each run of samples whose ages differ by at most a fifth into one sample, which has the run's first
+ * time and its last op.
+ */
 function thinned(samples: readonly Sample[], now: Milliseconds): Sample[] {
   const kept: Sample[] = [];
   for (const sample of samples) {
