@@ -1,20 +1,26 @@
-/** Compares members. Leadership moves only to one that is better off, since a fault that all share would follow it. */
+/**
+ * Compares the members' health. Leadership moves only to a healthier member, because moving it does not help
+ * against a fault that all members share.
+ */
 import type { NodeId } from '../consensus/types.js';
 import { impairmentOf, impairments, severityOf, unreadyTexts } from './faults.js';
 import type { Fault, Faulty, UnreadyCode } from './faults.js';
 import type { Cluster, Member } from './types.js';
 
-/** It could take over at once. */
+/** Whether the member is eligible for an immediate failover. */
 export function isEligible(member: Member): boolean {
   return member.inSync && impairmentOf(member) === impairments.none;
 }
 
-/** Its faults are those that it found after the primary's newest one. A member of an earlier release does not say, and is trusted. */
+/**
+ * Whether the member has repeated its probes since the primary found its newest fault, at `faultAt`. A member
+ * of an earlier release does not report this, and is trusted.
+ */
 export function isRechecked({ recheckedFor }: Member, faultAt: number): boolean {
   return recheckedFor === null || recheckedFor === faultAt;
 }
 
-/** Nothing is lost with its guest. */
+/** Whether the member's guest can be discarded without any loss of state. */
 export function hasNoState({ phase }: Member): boolean {
   return phase === 'absent' || phase === 'booting' || phase === 'receiving';
 }
@@ -24,7 +30,10 @@ export function leastImpaired<One extends Faulty>(members: readonly One[]): One[
   return members.filter((member) => impairmentOf(member) === least);
 }
 
-/** The best member to hand over to because of `cause`: it lacks that fault, and has no worse one that `own` lacks. */
+/**
+ * Returns the best member to hand over to because of the fault `cause`. That member is eligible, does not
+ * have `cause`, and has no more severe fault unless `own` has it too.
+ */
 export function successorFor(cause: Fault, own: Member, among: readonly Member[]): NodeId | null {
   const rulesOut = (fault: Fault): boolean =>
     fault === cause || (severityOf(fault) > severityOf(cause) && !own.faults.includes(fault));
@@ -35,10 +44,11 @@ export function successorFor(cause: Fault, own: Member, among: readonly Member[]
   return best?.node ?? null;
 }
 
-/** For each member, as in the effect `may-lead`. */
+/** Decides for each member whether it may be the primary. The effect `may-lead` describes the values. */
 export function whoMayLead(cluster: Cluster, faultAt: number): Map<NodeId, boolean | null> {
   const { own, others, leads, vmHalted, bootsOn } = cluster;
-  // A primary that has the VM's state gives it up only for evidence that is newer than its fault.
+  // An impaired primary that is in sync yields only to members that have repeated their probes since it found
+  // its fault. Older reports may hide the same fault.
   const needsEvidence = leads && own.inSync && impairmentOf(own) > impairments.none;
   const unproven = others.filter((member) => needsEvidence && !isRechecked(member, faultAt));
   const best = leastImpaired(
@@ -58,15 +68,19 @@ export function whoMayLead(cluster: Cluster, faultAt: number): Map<NodeId, boole
   return new Map([[own.node, stays], ...others.map((member) => [member.node, mayLead(member)] as const)]);
 }
 
-/** A primary with one of these hands over to a member without it. */
+/**
+ * A primary with one of these faults hands over to a member without it, so a transfer to a member that has
+ * one would be undone.
+ */
 const handsBack: readonly Fault[] = ['HOST_DEGRADED', 'HOST_FAILING', 'GUEST_PANICKED', 'DISK_FAILED'];
 
-/** Why a planned transfer must not go to this member; null: it may. */
+/** Returns why a planned leadership transfer must not go to this member, or null if it may. */
 export function objectionTo({ node, faults, owesResponse }: Member, own: Member): string | null {
   const unready = faults.find((fault): fault is Fault & UnreadyCode => fault in unreadyTexts);
   if (unready !== undefined) return `${unready}: replica ${node} is not ready: ${unreadyTexts[unready]}`;
   if (faults.includes('LAN_SILENT')) return "LAN_SILENT: the VM's network does not reach it";
-  // An open request may be a client that rightly waits.
+  // While a request is unanswered, `SERVICE_SUSPECTED` does not count: it may be a blocking request that
+  // rightly has no response yet.
   const counted = owesResponse ? handsBack : [...handsBack, 'SERVICE_SUSPECTED'];
   if (!faults.some((fault) => counted.includes(fault) && !own.faults.includes(fault))) return null;
   return `replica ${node} has had a fault (falcon events), and would transfer leadership again; after the repair: falcon report --severity mended`;

@@ -1,27 +1,28 @@
 /**
- * Member health, as a function from events to effects. Detectors report faults (faults.ts). This core compares the
- * members (compare.ts), and decides who may lead and what becomes of the guest here.
+ * Member health, as a pure function from events to effects. Detectors report faults (faults.ts). This core
+ * compares the members (compare.ts), and decides which of them may lead and what happens to the local guest.
  *
- *   fault                      another member is better off                   none is
- *   -------------------------  ---------------------------------------------  -------------------------------------
- *   a volume or the LAN link   that member leads                              nothing changes
- *   QEMU hangs, a disk fails   that member leads; once it has served, the     the VM pauses until the fault ends
- *                              guest here is discarded
- *   a checkpoint is overdue    the same                                       the same
- *   one cannot be loaded       the guest is discarded if that lasts           the guest is kept
- *   a checkpoint is stalled    out of sync, it is discarded before its input  the guest is kept
- *                              fills the log
- *   corrected host error       noted; a series of them degrades the host      noted
- *   degraded host, silent LAN  handover                                       noted; handover when one is
- *   output is contradicted     handover                                       nothing changes
- *   fatal host error           the guest is frozen                            noted, and the guest runs on
- *   guest panic                the guest is frozen                            the same; the VM then reboots
- *   service does not respond   the guest is resynced                          reboot, if the operator allows it and
- *   service responds wrongly   handover, so that its guest is asked too       no fault of the host explains it
+ *   Fault                      If another member is healthier           If none is
+ *   -------------------------  ---------------------------------------  ----------------------------------
+ *   a volume or the LAN link   that member leads                        nothing changes
+ *   QEMU hangs, a disk fails,  that member leads; once it has served,   the VM pauses until the fault ends
+ *   a checkpoint is overdue    the local guest is discarded
+ *   a checkpoint cannot be     the guest is discarded if that lasts     the guest is kept
+ *   loaded
+ *   a checkpoint is stalled    an out-of-sync guest is discarded        the guest is kept
+ *                              before its input exhausts the log
+ *   corrected host error       noted; a series degrades the host        noted
+ *   degraded host, silent LAN  handover                                 noted; handover once one is
+ *   output is contradicted     handover                                 nothing changes
+ *   fatal host error           the guest is frozen                      noted; the guest keeps running
+ *   guest panic                the guest is frozen                      frozen, and the VM reboots
+ *   service does not respond   the guest is resynced                    reboot, if the operator allows it
+ *                                                                       and no host fault explains it
+ *   service responds wrongly   handover, to test that member's guest    reboot, on the same conditions
  *
- * One cause often strikes all members. So each announces its fault, and gives the others time to announce theirs. Only a
- * primary with a fatal host error acts at once; the others wait for it. A member is better off only if it has repeated its
- * probes since the primary found its fault.
+ * One cause often affects all members. So each member announces its fault, and gives the others time to
+ * announce theirs before it acts. Only a primary with a fatal host error acts at once, and the others wait
+ * for it. A member counts as healthier only if it has repeated its probes since the primary found its fault.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -33,7 +34,7 @@ import { HostRules } from './host-rules.js';
 import { StallRules } from './stall-rules.js';
 import type { Cluster, HealthEffect, HealthEvent, HealthOptions, Member, Step } from './types.js';
 
-/** A peer's announcement holds for so many grace periods. */
+/** A peer's announcement expires after this many grace periods. */
 const announcementGraces = 4;
 
 export class HealthCore {
@@ -59,24 +60,29 @@ export class HealthCore {
     return this.host.fault !== null;
   }
 
-  /** When this member found its newest fault that could move leadership; 0: it has none. No value is used twice. */
+  /**
+   * When this member found its newest fault that could move leadership; 0: it has no such fault. No value is
+   * used twice, so the time also identifies the fault in the peers' `recheckedFor`.
+   */
   get faultAt(): number {
     return this.ownFaults.length > 0 ? this.newestFaultAt : 0;
   }
 
-  /** The guest here is suspected, and nothing has been decided yet. */
+  /** Whether the local guest is suspected of a fault, and nothing has been decided yet. */
   get isUndecided(): boolean {
     return this.guest.isUndecided;
   }
 
-  /** The guest here must not be the source of a resync that can wait. */
+  /** Whether the local guest may be faulty, and so must not be the source of a resync that can wait. */
   mustNotSpread(now: Milliseconds): boolean {
-    return this.guest.fault !== null && this.guest.mustNotSpread(this.begin(now, []));
+    return this.guest.fault !== null && this.guest.mustNotSpread(this.stepContext(now, []));
   }
 
-  /** Why neither an operator nor leader placement may move leadership to this member; null: they may. */
+  /**
+   * Returns why neither an operator nor leader placement may move leadership to `node`, or null if they may.
+   */
   objection(now: Milliseconds, node: NodeId): string | null {
-    const { own, others } = this.begin(now, []);
+    const { own, others } = this.stepContext(now, []);
     const member = others.find((one) => one.node === node);
     return member === undefined ? null : objectionTo(member, own);
   }
@@ -90,21 +96,21 @@ export class HealthCore {
         return void this.announcements.set(event.node, { fault: event.fault, until });
       }
       case 'contradicted':
-        return yieldTo(event.by, this.begin(now, out));
+        return yieldTo(event.by, this.stepContext(now, out));
       case 'observed': {
         const rules = event.observation.scope === 'host' ? this.host : this.guest;
-        rules.observe(this.begin(now, out), event.observation);
-        if (rules === this.host) this.host.tick(this.begin(now, out));
+        rules.observe(this.stepContext(now, out), event.observation);
+        if (rules === this.host) this.host.tick(this.stepContext(now, out));
         break;
       }
       case 'recovered':
         this.guest.recovered(event.source);
         break;
       case 'mended':
-        this.host.repair(this.begin(now, out));
+        this.host.repair(this.stepContext(now, out));
         break;
       case 'tick':
-        for (const rules of [this.host, this.guest, this.stalls]) rules.tick(this.begin(now, out));
+        for (const rules of [this.host, this.guest, this.stalls]) rules.tick(this.stepContext(now, out));
     }
     const fault = this.guest.fault ?? this.host.fault;
     if (fault !== this.announced) out.push({ type: 'announce', fault });
@@ -128,7 +134,7 @@ export class HealthCore {
     this.ownFaults = faults;
   }
 
-  private begin(now: Milliseconds, out: HealthEffect[]): Step {
+  private stepContext(now: Milliseconds, out: HealthEffect[]): Step {
     const { cluster } = this;
     assert(cluster !== null, 'the first event is a survey');
     this.noteFaults(now, cluster.own);
@@ -159,7 +165,10 @@ function yieldTo(nodes: readonly NodeId[], { own, others, emit }: Step): void {
   if (to !== null) emit({ type: 'hand-over', to, cause: 'PRIMARY_DIVERGED' });
 }
 
-/** A guest that has panicked, or whose service has failed as all others have, is no good guest. */
+/**
+ * Asserts that an effect does not destroy the last good guest. A guest that has panicked does not count as
+ * good, nor does one whose service has failed in all guests alike.
+ */
 export function assertLastGuestKept(effect: HealthEffect, { own, others }: Cluster): void {
   if (effect.type === 'discard')
     assert(

@@ -1,36 +1,50 @@
-/** All that can be wrong with a member that is alive, and how bad each is. The fields of the protocol are encodings of these. */
+/**
+ * Every fault that a live member can have, and how severe each is. The protocol's fields for phases,
+ * conditions and announcements are encodings of these faults.
+ */
 import type { GuestCondition, GuestReport, MemberFault } from '../wire/engine-mail.js';
 
-/** An in-sync member with an impairment serves only if all others have one as bad. */
+/** The levels of impairment. An impaired member serves only if no in-sync member is less impaired. */
 export const impairments = { none: 0, cannotWrite: 1, cutOff: 2, blocked: 3 } as const;
 
-/** In order of severity, the least first. */
+/** The impairment that each fault causes. The faults are in order of severity, the mildest first. */
 const table = {
-  /** Another member does not receive from it. */
+  /** Another member receives nothing from this member. */
   PEER_LINK_DOWN: impairments.none,
-  /** Its host has had an error lately. */
+  /** The member's host has had an error recently. */
   HOST_DEGRADED: impairments.none,
-  /** Its host has had a fatal error, and its guest may be about to freeze. */
+  /** The member's host has had a fatal error, and its guest may be about to be frozen. */
   HOST_FAILING: impairments.none,
-  /** Its service does not respond, or responds wrongly. That may be so in every guest. */
+  /**
+   * The service in the member's guest responds wrongly or not at all. The same may be true of every guest.
+   */
   SERVICE_SUSPECTED: impairments.none,
-  /** Other guests contradict its output. */
+  /** The output of other guests contradicts the primary's. */
   PRIMARY_DIVERGED: impairments.none,
   /** Clients' frames reach other members only. */
   LAN_SILENT: impairments.none,
   GUEST_PANICKED: impairments.none,
-  /** Its guest has outlived its daemon. If that continues, translated connections are reset and all others resynced. */
+  /**
+   * The member's guest has outlived its daemon. If that guest resumes as the VM, translated connections are
+   * reset, and all other members are resynced.
+   */
   GUEST_ADOPTED: impairments.cannotWrite,
   LOG_VOLUME_FULL: impairments.cannotWrite,
   IMAGE_VOLUME_FULL: impairments.cannotWrite,
-  /** QEMU has paused its guest for an I/O error. A member whose volume is full would do no better. */
+  /**
+   * QEMU has paused the guest after an I/O error. This has the same impairment as a full volume, because a
+   * member whose volume is full would do no better.
+   */
   DISK_FAILED: impairments.cannotWrite,
   LAN_LINK_DOWN: impairments.cutOff,
-  /** It is passive, and cannot write its checkpoint. */
+  /** The member is a passive backup, and cannot write its checkpoint to its disks. */
   CHECKPOINT_STALLED: impairments.blocked,
-  /** It is passive, and its QEMU refuses the checkpoint. */
+  /** The member is a passive backup, and its QEMU refuses to load the checkpoint. */
   CHECKPOINT_UNLOADABLE: impairments.blocked,
-  /** Its QEMU has not taken the checkpoint that the stream asked for, and no other fault explains that. */
+  /**
+   * The member's QEMU has not taken the checkpoint that the stream requested, and no other fault explains
+   * why.
+   */
   CHECKPOINT_OVERDUE: impairments.blocked,
   GUEST_UNRESPONSIVE: impairments.blocked,
   GUEST_HALTED: impairments.blocked,
@@ -54,7 +68,7 @@ export function impairmentOf({ faults }: Faulty): number {
   return faults.reduce<number>((worst, fault) => Math.max(worst, table[fault]), impairments.none);
 }
 
-/** While it has one of these, a guest neither runs nor takes a resync. */
+/** While a member has one of these faults, its guest can neither run nor be resynced. */
 const stoppingFaults = ['QEMU_HUNG', 'DISK_FAILED', 'CHECKPOINT_OVERDUE', 'CHECKPOINT_UNLOADABLE'] as const;
 export type StoppingFault = (typeof stoppingFaults)[number];
 
@@ -78,7 +92,10 @@ export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   LOG_LAGGING: 'its log lags',
 };
 
-/** These travel in a message of their own, as an index into this list. A member announces the last one that it has. */
+/**
+ * The faults that are announced in a message of their own, encoded as an index into this list. A member that
+ * has several announces the one that comes last here.
+ */
 export const announcedFaults: readonly (Fault | null)[] = [
   null,
   'HOST_DEGRADED',

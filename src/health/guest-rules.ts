@@ -1,4 +1,7 @@
-/** The rows of core.ts for a guest that has panicked, and for a service that does not respond or responds wrongly. */
+/**
+ * The rules (see the table in core.ts) for a guest that has panicked, and for a service that responds wrongly
+ * or not at all.
+ */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Observation } from '../guard/types.js';
 import { hasNoState, isEligible, successorFor } from './compare.js';
@@ -6,21 +9,29 @@ import { impairmentOf, impairments } from './faults.js';
 import type { Fault } from './faults.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
-/** A handover that has failed is tried again after so many grace periods. */
+/** A failed handover is retried after this many grace periods. */
 export const retryGraces = 20;
 
 interface Suspicion extends Incident {
   readonly decideAt: Milliseconds;
-  /** Nothing could be done when it was last examined. */
+  /** The suspicion has been examined, and a final decision was put off until `decideAt`. */
   readonly postponed?: boolean;
 }
 
-/** When a member was last seen in a state that proves nothing about its service. */
+/**
+ * What is known about the service in another member's guest. That guest counts as healthy only when enough
+ * time has passed since each of these times (see `isProven`).
+ */
 interface Evidence {
   eligibleSince: Milliseconds | null;
-  illAt: Milliseconds;
+  /** When the member was last seen with a suspected service or a panicked guest. */
+  unhealthyAt: Milliseconds;
+  /** When the member was last seen with an unanswered request, unless it has `responded`. */
   pendingAt: Milliseconds;
-  /** It has owed nothing at some moment of the suspicion here, so its later requests are other ones. */
+  /**
+   * At some moment since the local suspicion began, the member had answered all requests. So any request that
+   * it has open now is not the one that hangs here.
+   */
   responded: boolean;
 }
 
@@ -32,7 +43,7 @@ export class GuestRules {
   private readonly options: HealthOptions;
   private suspicion: Suspicion | null = null;
   private readonly evidence = new Map<NodeId, Evidence>();
-  /** When a fault outside the guest last kept it from serving. */
+  /** When a fault outside the local guest last kept that guest from serving. */
   private impairedAt: Milliseconds = -Infinity;
   private boots: Milliseconds[] = [];
 
@@ -49,7 +60,10 @@ export class GuestRules {
     return this.suspicion !== null && this.suspicion.postponed !== true;
   }
 
-  /** Other guests may be better, even a stale one that an operator could choose. So this one must not replace them. */
+  /**
+   * Whether the suspected local guest must not overwrite other guests by a resync. They may be in a better
+   * state, even a stale one, which an operator could choose.
+   */
   mustNotSpread({ now, others }: Step): boolean {
     const { suspicion } = this;
     if (suspicion === null || this.isUndecided) return this.isUndecided;
@@ -66,10 +80,11 @@ export class GuestRules {
       return decide('note', next, 'the guest keeps running');
     const old = this.suspicion;
     const isOld = old?.postponed === true && now >= old.since + retryGraces * this.options.graceMs;
-    // The handover has failed, or leadership has come back.
+    // If this member still serves, the handover has failed or leadership has come back, so try again.
     const retries = isOld && because.severity === 'fatal' && own.serves && this.healthy(step).length > 0;
     if (old === null || retries || because.scope === 'guest') this.suspicion = next;
-    // A probe is owed a response, which a client may not be.
+    // A probe's evidence replaces that of unanswered client requests (`replies`): a probe must get a
+    // response, whereas a client's request may rightly have none.
     else if (old.because.source === 'replies' && because.source !== 'replies')
       this.suspicion = { ...next, since: old.since };
   }
@@ -81,7 +96,7 @@ export class GuestRules {
 
   tick(step: Step): void {
     const { now, own, others } = step;
-    for (const member of others) this.gather(now, member);
+    for (const member of others) this.updateEvidence(now, member);
     const outside = own.faults.filter((fault) => fault !== 'GUEST_UNRESPONSIVE');
     if (impairmentOf({ faults: outside }) > impairments.none) this.impairedAt = now;
     if (own.phase !== 'running') this.suspicion = null;
@@ -91,18 +106,26 @@ export class GuestRules {
     else this.decideService(step, suspicion);
   }
 
-  private gather(now: Milliseconds, member: Member): void {
-    const fresh: Evidence = { eligibleSince: null, illAt: -Infinity, pendingAt: -Infinity, responded: false };
+  private updateEvidence(now: Milliseconds, member: Member): void {
+    const fresh: Evidence = {
+      eligibleSince: null,
+      unhealthyAt: -Infinity,
+      pendingAt: -Infinity,
+      responded: false,
+    };
     const known = this.evidence.get(member.node) ?? fresh;
     this.evidence.set(member.node, known);
     const eligible = isEligible(member);
     known.eligibleSince = eligible ? (known.eligibleSince ?? now) : null;
     known.responded = this.suspicion !== null && (known.responded || (eligible && !member.owesResponse));
-    if (isIll(member)) known.illAt = now;
+    if (isIll(member)) known.unhealthyAt = now;
     if (member.owesResponse && !known.responded) known.pendingAt = now;
   }
 
-  /** A response leaves only when passive backups hold the state that gave it, so theirs would be as wrong. */
+  /**
+   * Whether the member's guest has the same fault as the local one. A primary's wrong response is released
+   * only once its passive backups hold the state that produced it, so they share that fault.
+   */
   private sharesFault(member: Member, { leads }: Step): boolean {
     const { scope, severity } = this.suspicion?.because ?? {};
     return isIll(member) || (scope === 'service' && severity === 'fatal' && leads && member.passive);
@@ -112,16 +135,21 @@ export class GuestRules {
     return step.others.filter((member) => isEligible(member) && !this.sharesFault(member, step));
   }
 
-  /** If its guest had the fault too, that would be known by now. */
+  /**
+   * Whether the member has been healthy for so long that the same fault in its guest would be known by now.
+   */
   private isProven({ node }: Member, now: Milliseconds, source: string): boolean {
     const { provenMs, graceMs } = this.options;
-    const { eligibleSince, illAt, pendingAt } = this.evidence.get(node)!;
-    // After a long request one guest responds first. The others get as long as for any request.
-    const provenAt = source === 'replies' ? Math.max(illAt, pendingAt) + provenMs : illAt + graceMs;
+    const { eligibleSince, unhealthyAt, pendingAt } = this.evidence.get(node)!;
+    // A slow request completes in one guest first. The others then get as much time as for any request.
+    const provenAt =
+      source === 'replies' ? Math.max(unhealthyAt, pendingAt) + provenMs : unhealthyAt + graceMs;
     return now >= Math.max(provenAt, (eligibleSince ?? now) + provenMs);
   }
 
-  /** QEMU's report of a panic is certain. A monitor may be wrong. */
+  /**
+   * Decides about a guest panic. QEMU's report of a panic is certain, but an external monitor may be wrong.
+   */
   private decidePanic(step: Step, suspicion: Suspicion): void {
     const { decide } = step;
     if (this.healthy(step).length > 0) decide('freeze', suspicion, 'the others keep running');
@@ -133,9 +161,9 @@ export class GuestRules {
   private decideService(step: Step, suspicion: Suspicion): void {
     const { now, own, leads, decide, emit } = step;
     const { severity, source } = suspicion.because;
-    // A guest that is out of sync may not understand its requests, and is resynced anyway.
+    // A guest that is out of sync may be unable to answer the requests it gets, and is resynced anyway.
     if (source === 'replies' && !own.inSync) return;
-    // A request without a response is a hang only if another guest has responded.
+    // An unanswered request shows a hang only if another guest has answered it.
     const healthy = this.healthy(step).filter(
       ({ owesResponse, passive }) => source !== 'replies' || !(owesResponse || passive),
     );

@@ -1,4 +1,7 @@
-/** The rows of core.ts for errors of the host, and for a LAN that does not reach it. */
+/**
+ * The rules (see the table in core.ts) for errors of the host, and for a host that receives nothing from the
+ * VM's LAN.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import { ErrorTally } from '../guard/error-tally.js';
 import type { Observation } from '../guard/types.js';
@@ -8,9 +11,12 @@ import type { Fault } from './faults.js';
 import { isIll, retryGraces } from './guest-rules.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
-/** Replicas write the same log, so they find their disks slow within this many grace periods of each other. */
+/**
+ * All replicas write the same log, so if all their disks are slow, they find that within this many grace
+ * periods of each other.
+ */
 const slowDiskGraces = 4;
-/** Between attempts to leave a silent LAN. */
+/** The number of grace periods between attempts to hand over because of `LAN_SILENT`. */
 const lanGraces = 2;
 
 export class HostRules {
@@ -21,7 +27,7 @@ export class HostRules {
   private leftLanAt: Milliseconds = -Infinity;
   private failing: (Incident & { readonly decideAt: Milliseconds }) | null = null;
   private degraded: (Incident & { until: Milliseconds; leaveAt: Milliseconds }) | null = null;
-  /** Until then the host is degraded by more than a slow log disk. */
+  /** Until this time the host is degraded by an error other than a slow log disk. */
   private faultyUntil: Milliseconds = -Infinity;
 
   constructor(options: HealthOptions) {
@@ -36,12 +42,12 @@ export class HostRules {
     const { now, own } = step;
     const incident = { because, since: now };
     if (because.advisory === true) return this.advise(step, incident);
-    const fresh = this.tally.add(because, now);
-    // Duplicates are inferred, which is not enough to ignore a fatal error.
+    const newErrors = this.tally.add(because, now);
+    // `ErrorTally` only infers that an error is a duplicate, which is too uncertain to ignore a fatal one.
     if (because.severity === 'fatal')
       this.failing ??= { ...incident, decideAt: own.serves ? now : now + this.options.graceMs };
-    else if (fresh === 0) return;
-    else if (because.severity === 'corrected') this.count(step, incident, fresh);
+    else if (newErrors === 0) return;
+    else if (because.severity === 'corrected') this.count(step, incident, newErrors);
     else this.degradeAndNote(step, incident);
   }
 
@@ -64,7 +70,10 @@ export class HostRules {
     else this.leaveDegradedHost(step);
   }
 
-  /** Slow storage on several hosts does not single this one out, so it is forgotten soon after it ends. */
+  /**
+   * If another host is degraded too, slow storage is not specific to this host. It is then forgotten soon
+   * after it ends, and not only after `forgetMs`.
+   */
   private ignoreSharedSlowness({ now, others }: Step): void {
     const { degraded } = this;
     if (degraded === null || !others.some(({ faults }) => faults.includes('HOST_DEGRADED'))) return;
@@ -95,17 +104,20 @@ export class HostRules {
     emit({ type: 'hand-over', to, cause: 'HOST_DEGRADED' });
   }
 
-  /** Rate-limited: a noisy device must not displace the VM's own events from the journal. */
+  /**
+   * Notes an advisory observation. This is rate-limited, so that a noisy device does not displace the VM's
+   * own events from the journal.
+   */
   private advise({ now, decide }: Step, incident: Incident): void {
     if (now - this.advisedAt < this.options.forgetMs) return;
     this.advisedAt = now;
     decide('note', incident, 'it shows no new fault in a device that the VM uses');
   }
 
-  private count(step: Step, { because, since }: Incident, fresh: number): void {
+  private count(step: Step, { because, since }: Incident, newErrors: number): void {
     const { correctedMax, correctedWindowMs } = this.options;
     this.corrected = this.corrected.filter(({ at }) => at > since - correctedWindowMs);
-    this.corrected.push({ at: since, count: fresh });
+    this.corrected.push({ at: since, count: newErrors });
     const count = this.corrected.reduce((sum, one) => sum + one.count, 0);
     if (count < correctedMax) return step.decide('note', { because, since }, 'it was corrected');
     this.corrected = [];
@@ -130,7 +142,10 @@ export class HostRules {
       decide('note', incident, 'no healthy host can become primary yet; the transfer follows when one can');
   }
 
-  /** Of members that fail together, the one with the lowest id keeps its guest. */
+  /**
+   * Decides about a fatal host error. If several members fail together, the one with the lowest id keeps its
+   * guest.
+   */
   private decideFailing({ now, own, others, decide }: Step, incident: Incident): void {
     const keepsGuest = (member: Member): boolean =>
       isEligible(member) &&

@@ -1,4 +1,7 @@
-/** The rows of core.ts for a guest that its QEMU or its disks have stopped. It is kept until another member has served. */
+/**
+ * The rules (see the table in core.ts) for a guest that is stopped by a fault of its QEMU or its disks. Such
+ * a guest is kept until another member has served.
+ */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasNoState, leastImpaired } from './compare.js';
 import { impairmentOf, impairments, stallOf } from './faults.js';
@@ -17,7 +20,10 @@ function servesInstead(member: Member, own: Member): boolean {
   return member.serves && impairmentOf(member) < limit && !member.faults.includes('DISK_FAILED');
 }
 
-/** A guest that cannot be activated consumes no input. This member would soon acknowledge no entry, and could stop the primary. */
+/**
+ * Whether a stalled passive guest must be discarded to free the log. A guest that cannot be activated
+ * consumes no input, so this member would soon stop acknowledging entries, which could block the primary.
+ */
 function holdsUpLog({ own, others, inputFillsLog }: Step): boolean {
   const isReplaced = !own.inSync && others.some((member) => servesInstead(member, own));
   return inputFillsLog && own.faults.includes('CHECKPOINT_STALLED') && isReplaced;

@@ -1,47 +1,57 @@
-/** The events and effects of the health core (core.ts). Effects are carried out in their order. */
+/** The events and effects of `HealthCore` (core.ts). Effects are carried out in order. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Decision, Observation } from '../guard/types.js';
 import type { GuestPhase } from '../wire/engine-mail.js';
 import type { Fault, Faulty, StoppingFault } from './faults.js';
 
 export interface HealthOptions {
-  /** So many corrected errors within the window degrade a host. */
+  /** A host is degraded after this many corrected errors within `correctedWindowMs`. */
   readonly correctedMax: number;
   readonly correctedWindowMs: Milliseconds;
-  /** A member that has the same fault has announced it by then. */
+  /** The grace period: within this time, any other member that has the same fault will have announced it. */
   readonly graceMs: Milliseconds;
   /** A service that hangs is detected within this time. */
   readonly provenMs: Milliseconds;
-  /** A host stays degraded for so long after its last error. */
+  /** A host stays degraded for this long after its last error. */
   readonly forgetMs: Milliseconds;
-  /** Reboots because the service fails in every guest: so many within the window. */
+  /** At most this many reboots within `restartWindowMs` because the service fails in every guest. */
   readonly restarts: number;
   readonly restartWindowMs: Milliseconds;
-  /** A guest with one of these faults may be discarded when it has lasted so long. */
+  /** For each stopping fault: how long it must have lasted before the guest may be discarded. */
   readonly discardAfterMs: Readonly<Record<StoppingFault, Milliseconds>>;
-  /** Before that, another member must have served for so long. By then it would show the same fault. */
+  /**
+   * Another member must have served for this long before a stopped guest is discarded. If that member had the
+   * same fault, it would have shown by then.
+   */
   readonly servedMs: Milliseconds;
-  /** An entry that waits so long for its fsync shows a slow log disk. */
+  /** The log's disk counts as slow if an entry waits this long for its fsync. */
   readonly logSlowMs: Milliseconds;
 }
 
 export interface Member extends Faulty {
   readonly node: NodeId;
-  /** null: it is unreachable. */
+  /** The phase of the member's guest; null: the member is unreachable. */
   readonly phase: GuestPhase | null;
-  /** Its guest has the state that clients know. */
+  /** The member's guest has all state that clients have seen. */
   readonly inSync: boolean;
-  /** It is not proven to have no guest. */
+  /** False only if the member is proven to have no guest. */
   readonly mayHaveGuest: boolean;
   readonly passive: boolean;
-  /** It is the primary, and its guest runs as the VM. */
+  /** The member is the primary, and its guest runs as the VM. */
   readonly serves: boolean;
-  /** Its guest has open requests or input to execute, so it is no evidence of a working service. */
+  /**
+   * The member's guest has unanswered requests or input still to execute, so it is no evidence that the
+   * service works.
+   */
   readonly owesResponse: boolean;
-  /** This member is sending it a checkpoint. */
+  /** The local replica is resyncing this member. */
   readonly resyncing: boolean;
-  /** As in its report. */
+  /** How long an fsync takes on the member, according to its report. */
   readonly fsyncMs: Milliseconds;
+  /**
+   * The primary's `faultAt` after which the member last repeated its probes; null: its release does not
+   * report that.
+   */
   readonly recheckedFor: number | null;
 }
 
@@ -50,29 +60,32 @@ export interface Cluster {
   readonly others: readonly Member[];
   /** This member is the primary, and has read its log up to its view. */
   readonly leads: boolean;
-  /** The guest here has reset or powered off as the VM. */
+  /** The local guest has reset or powered off while it served, so the VM itself has halted. */
   readonly vmHalted: boolean;
-  /** No in-sync guest is left, and the VM is to boot on this member. */
+  /** If no in-sync guest is left: the member on which the VM must boot. Otherwise null. */
   readonly bootsOn: NodeId | null;
   /** A cold boot would use another member's disks. */
   readonly disksElsewhere: boolean;
-  /** The input that is kept for the passive guest here is about to fill the log's memory. */
+  /** The input that is retained for the local passive guest is about to exhaust the log's memory. */
   readonly inputFillsLog: boolean;
   /** Members that receive clients' frames while this one does not. */
   readonly receivingInstead: readonly NodeId[];
 }
 
 export type HealthEvent =
-  /** The first event. It is repeated whenever a report may have changed. */
+  /**
+   * The members' current state. This must be the first event, and is repeated whenever a report may have
+   * changed.
+   */
   | { readonly type: 'surveyed'; readonly cluster: Cluster }
   | { readonly type: 'observed'; readonly observation: Observation }
-  /** The service responds to this detector again. */
+  /** The service responds again to the detector named `source`. */
   | { readonly type: 'recovered'; readonly source: string }
   /** An operator has repaired the host. */
   | { readonly type: 'mended' }
-  /** A peer repeats this while the fault lasts. */
+  /** A peer has announced its fault, or that it has none. The peer repeats this while the fault lasts. */
   | { readonly type: 'announced'; readonly node: NodeId; readonly fault: Fault | null }
-  /** These members' output is right, and this primary's is not. */
+  /** The output of the members in `by` is correct, and contradicts this primary's. */
   | { readonly type: 'contradicted'; readonly by: readonly NodeId[] }
   | { readonly type: 'tick' };
 
@@ -81,21 +94,22 @@ export interface Decided {
   readonly decision: Decision;
   readonly because: Observation;
   readonly reason: string;
-  /** Since the observation. */
+  /** The time from the observation to the decision. */
   readonly afterMs: Milliseconds;
 }
 
 export type HealthEffect =
   | Decided
   | { readonly type: 'announce'; readonly fault: Fault | null }
-  /** The guest here could go on serving, and does so if the transfer fails. */
+  /** Transfers leadership. The local guest is still able to serve, and continues to if the transfer fails. */
   | { readonly type: 'hand-over'; readonly to: NodeId; readonly cause: Fault }
   /**
-   * Consensus moves leadership from a member that may not lead to one that may, as soon as that one has the whole log.
-   * null: not now, and its log must not be restarted, which would end its guest.
+   * Whether a member may be the primary. Consensus moves leadership from a member that may not lead to one
+   * that may, as soon as that one has the entire log.
+   * null: the member may not lead now, but its log must not be restarted, because that would stop its guest.
    */
   | { readonly type: 'may-lead'; readonly node: NodeId; readonly may: boolean | null }
-  /** No member is better off, so the VM waits here for the fault to end. */
+  /** No other member is healthier, so the VM stays paused on this member until the fault ends. */
   | { readonly type: 'pause'; readonly cause: StoppingFault }
   | {
       readonly type: 'discard';
@@ -107,10 +121,13 @@ export interface Incident {
   readonly since: Milliseconds;
 }
 
-/** What the core gives its rules in each step. The members' faults include the announced ones. */
+/**
+ * The context that the core passes to its rules in each step. The members' faults include those that they
+ * have announced.
+ */
 export interface Step extends Cluster {
   readonly now: Milliseconds;
-  /** As `HealthCore.faultAt`. */
+  /** See `HealthCore.faultAt`. */
   readonly faultAt: number;
   readonly emit: (effect: HealthEffect) => void;
   readonly decide: (decision: Decision, incident: Incident, reason: string) => void;

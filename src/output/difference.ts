@@ -1,24 +1,24 @@
-/** Where two outputs part, by the last bytes of each. */
+/** Finds the first difference between two outputs, of which only the last bytes are retained. */
 
 export const shownBytes = 64;
-const before = 16;
+const bytesShownBefore = 16;
 
 export interface Tail {
-  /** The output's length where the tail ends. */
+  /** The position in the output at which the tail ends. */
   readonly end: number;
   readonly bytes: Uint8Array;
 }
 
 export interface Difference {
-  /** null: the bytes that are kept are the same. */
+  /** The position of the first difference; null: the retained bytes are equal. */
   readonly at: number | null;
-  /** Where the shown bytes begin. */
+  /** The position at which `expected` and `found` begin. */
   readonly from: number;
   readonly expected: Uint8Array;
   readonly found: Uint8Array;
 }
 
-/** Positions count from the beginning of the output. Both tails may have lost what came before them. */
+/** Positions count from the beginning of the output. Only the range that both tails cover is compared. */
 export function firstDifference(expected: Tail, found: Tail): Difference {
   const start = Math.max(expected.end - expected.bytes.length, found.end - found.bytes.length);
   const end = Math.min(expected.end, found.end);
@@ -27,7 +27,7 @@ export function firstDifference(expected: Tail, found: Tail): Difference {
     if (byteAt(expected, position) !== byteAt(found, position)) at = position;
   }
   if (at === null && expected.end !== found.end && start <= end) at = end;
-  const from = Math.max(start, (at ?? end) - before);
+  const from = Math.max(start, (at ?? end) - bytesShownBefore);
   return { at, from, expected: cut(expected, from), found: cut(found, from) };
 }
 

@@ -1,31 +1,36 @@
-/** Who is right about one output, and who is to be made right. */
+/** Decides, for one connection in one output check, whose output is correct and who must be resynced. */
 import type { Member } from './types.js';
 
 export interface Opinions {
-  /** The primary that made the check: clients have heard what it said. */
+  /** The primary that proposed the check. Its output is what clients have received. */
   readonly proposer: Member;
-  /** Members that said what the proposer said. */
+  /** The members whose output matches the proposer's. */
   readonly agreed: readonly Member[];
-  /** The others, with what tells their outputs apart. */
+  /** The members whose output differs. Those with equal `hash` agree with each other. */
   readonly diverged: readonly { readonly member: Member; readonly hash: string }[];
-  /** The primary now has taken over from another one: what clients knew before, they know of another guest. */
+  /**
+   * The current primary has succeeded another one, so the clients' earlier responses came from another guest.
+   */
   readonly newcomer: boolean;
 }
 
 export interface Judgement {
-  /** Members whose guests differ from the primary's, and may be made copies of it. */
+  /** The members whose guests differ from the primary's, and may be resynced from it. */
   readonly heal: readonly Member[];
-  /** Those that say the same among themselves, if they are more than half of all and the primary is not one of them. */
+  /** The members of a majority that agrees on an output other than the primary's; empty: there is none. */
   readonly majority: readonly Member[];
-  /** Members whose guests agree with what clients were told, while the primary's does not: it must not be copied over them. */
+  /**
+   * The members whose guests match what clients received while the primary's guest does not. The primary must
+   * not overwrite them by a resync.
+   */
   readonly right: readonly Member[];
 }
 
-/** `self` is the primary now; the check may be an earlier primary's. */
+/** `self` is the current primary. The check may have been proposed by an earlier one. */
 export function judge(self: Member, { proposer, agreed, diverged, newcomer }: Opinions): Judgement {
   if (diverged.length === 0) return { heal: [], majority: [], right: [] };
-  const heard = [...new Set([proposer, ...agreed])];
-  const groups = new Map<string, Member[]>([['', heard]]);
+  const withProposer = [...new Set([proposer, ...agreed])];
+  const groups = new Map<string, Member[]>([['', withProposer]]);
   for (const { member, hash } of diverged) groups.set(hash, [...(groups.get(hash) ?? []), member]);
   const all = [...groups.values()];
   const voters = all.reduce((sum, group) => sum + group.length, 0);
@@ -33,11 +38,13 @@ export function judge(self: Member, { proposer, agreed, diverged, newcomer }: Op
   const others = all.filter((group) => group !== own);
   const majority = others.find((group) => group.length * 2 > voters) ?? [];
   if (own.length === 0) return { heal: [], majority, right: [] };
-  // An earlier primary's clients have heard something else than this guest said. Where nobody else said the same, the answer was
-  // made of random numbers, or that primary was wrong.
-  if (own !== heard && own.length * 2 <= voters)
-    return { heal: [], majority, right: heard.length > 1 ? heard : [] };
-  // A new primary that a majority contradicts: they have what clients were told before.
-  if (newcomer && own === heard && majority.length > 0) return { heal: [], majority, right: majority };
+  // This guest's output differs from what clients received from an earlier primary, and has no majority. If
+  // no other member matches that primary either, the response was random or that primary was wrong, so no
+  // member counts as right.
+  if (own !== withProposer && own.length * 2 <= voters)
+    return { heal: [], majority, right: withProposer.length > 1 ? withProposer : [] };
+  // If a majority contradicts a new primary, it is the majority that has the state that clients saw before
+  // the failover.
+  if (newcomer && own === withProposer && majority.length > 0) return { heal: [], majority, right: majority };
   return { heal: others.flat(), majority, right: [] };
 }

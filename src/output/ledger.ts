@@ -1,10 +1,10 @@
 /**
- * The bookkeeping of output checks, one per replica: what was checked, what this replica found, what the others
- * did, and what follows from it. Pure: an event in, effects out.
+ * The bookkeeping of output checks, one per replica: the checks, this replica's verdicts on them, the other
+ * members' verdicts, and the resulting actions. It is a pure function from events to effects.
  *
- * A check is an entry of the log, so every replica knows it, whoever leads. Each keeps its own verdicts on the
- * last checks and reports them to the primary until a primary has acknowledged them; after a change of primary
- * the new one hears what the old one did not.
+ * A check is a log entry, so every replica knows it, whoever leads. Each replica keeps its own verdicts on
+ * the most recent checks, and reports them until the primary acknowledges them. After a change of primary it
+ * reports them again, so the new primary also gets the verdicts that the old one missed.
  */
 import { bounds } from '../lib/bounds.js';
 import { decodeCheck, hex, verdictNames } from '../wire/output-check.js';
@@ -19,41 +19,45 @@ interface CheckRecord {
   readonly op: number;
   readonly view: number;
   readonly check: OutputCheck;
-  /** What was said before each position, if this replica proposed the check. */
+  /**
+   * For each item, the last bytes of output before its position. Empty unless this replica proposed the
+   * check.
+   */
   readonly tails: readonly Uint8Array[];
-  /** By member; own verdicts under self. */
+  /** Each member's verdict codes, one per item. This replica's own are included. */
   readonly verdicts: Map<Member, Uint8Array>;
   readonly diverged: Map<Member, Map<number, DivergedItem>>;
   version: number;
   reportedVersion: number;
   reportedAt: number;
   acknowledgedVersion: number;
-  /** When the first divergence of this check was told; null: none, or it has been judged. */
+  /** When the first divergence in this check became known; null: there is none, or it has been judged. */
   divergedAt: number | null;
 }
 
 export class OutputLedger {
-  /** The first divergences that were seen, and the newest. */
+  /** A bounded list of divergences, which keeps the earliest and the most recent ones. */
   readonly divergences: Divergence[] = [];
-  /** Verdicts on this primary's checks, by member. */
+  /** Counts of the verdicts that each member has reported to this replica as the primary. */
   readonly members = new Map<Member, MemberCounts>();
   checks = 0;
-  /** This replica's guest has said something else than clients were told, and was not healed since. */
+  /** The local guest's output has differed from what clients received, and it has not been resynced since. */
   doubtful = false;
 
   private readonly options: LedgerOptions;
   private readonly records = new Map<number, CheckRecord>();
   private readonly proposed: { payload: Uint8Array; tails: readonly Uint8Array[] }[] = [];
-  private readonly healing = new Set<Member>();
+  private readonly resyncing = new Set<Member>();
   private guests: readonly Member[] = [];
   private primary: Member | null = null;
   private view = 0;
-  private alone = false;
-  /** Somebody else is to lead: until then nobody is made a copy of this guest. */
+  /** This primary has already emitted `primary-diverged`, and does not repeat it. */
+  private reportedOwnDivergence = false;
+  /** A leadership transfer was requested. Until it ends, no member is resynced from this guest. */
   private handsOver = false;
   private handedOverAt = -Infinity;
   /** The last primary that was another member. */
-  private other: Member | null = null;
+  private lastOtherPrimary: Member | null = null;
 
   constructor(options: LedgerOptions) {
     this.options = options;
@@ -79,20 +83,22 @@ export class OutputLedger {
         if (event.view < this.view) return;
         if (event.primary !== this.primary) {
           this.proposed.length = 0;
-          this.tellAnew(event.now);
+          this.restartReporting(event.now);
         }
         if (event.view !== this.view) {
-          // What was asked for in another view is forgotten with it: whoever diverges still will show it again.
-          this.healing.clear();
-          this.alone = this.handsOver = false;
+          // Resync requests are valid for one view only. A member that still diverges will fail another
+          // check.
+          this.resyncing.clear();
+          this.reportedOwnDivergence = this.handsOver = false;
         }
         this.primary = event.primary;
         this.view = event.view;
-        if (this.leads) this.doubtful = false; // from now on clients are told what this guest says
-        if (event.primary !== null && event.primary !== this.options.self) this.other = event.primary;
+        if (this.leads) this.doubtful = false; // clients now get this guest's output
+        if (event.primary !== null && event.primary !== this.options.self)
+          this.lastOtherPrimary = event.primary;
         return;
       case 'not-transferred':
-        this.alone = this.handsOver = false;
+        this.reportedOwnDivergence = this.handsOver = false;
         this.handedOverAt = -Infinity;
         for (const record of this.records.values())
           if (record.diverged.size > 0) record.divergedAt = event.now;
@@ -101,10 +107,10 @@ export class OutputLedger {
         this.guests = event.members;
         return;
       case 'healed':
-        this.healing.delete(event.member);
-        // What it said before is not said by the guest that it has now.
-        this.forgetSaid(event.member);
-        this.alone = false;
+        this.resyncing.delete(event.member);
+        // The member's earlier verdicts were about a guest that it no longer has.
+        this.forgetDivergences(event.member);
+        this.reportedOwnDivergence = false;
         if (event.member === this.options.self) this.doubtful = false;
         return;
       case 'tick':
@@ -112,7 +118,7 @@ export class OutputLedger {
     }
   }
 
-  private forgetSaid(member: Member): void {
+  private forgetDivergences(member: Member): void {
     for (const record of this.records.values()) {
       record.diverged.delete(member);
       if (member !== this.options.self) continue;
@@ -121,8 +127,11 @@ export class OutputLedger {
     }
   }
 
-  /** A new primary knows what it has said itself, and hears from the others what they have. */
-  private tellAnew(now: number): void {
+  /**
+   * Called when the primary changes. Keeps only this replica's own divergences, and marks its verdicts as
+   * unreported. A new primary thus knows its own, and gets the others' from their repeated reports.
+   */
+  private restartReporting(now: number): void {
     const { self } = this.options;
     for (const record of this.records.values()) {
       for (const member of record.diverged.keys()) if (member !== self) record.diverged.delete(member);
@@ -132,8 +141,11 @@ export class OutputLedger {
     }
   }
 
-  /** A member that agreed with an earlier primary where this replica's guest did not: clients know what its guest knows. */
-  private knowsBetter(member: Member): boolean {
+  /**
+   * Whether `member` passed a check of an earlier primary that the local guest failed. That member's guest
+   * then has state that clients have seen and the local guest lacks.
+   */
+  private hasStateMissingHere(member: Member): boolean {
     const { self } = this.options;
     return [...this.records.values()].some(({ check, verdicts, diverged }) => {
       const wrong = check.proposer === self ? undefined : diverged.get(self);
@@ -212,7 +224,7 @@ export class OutputLedger {
     if (record !== undefined) record.acknowledgedVersion = Math.max(record.acknowledgedVersion, version);
   }
 
-  /** A divergence of a member that was not known. */
+  /** Records a member's divergence, unless it is already known. */
   private note(
     record: CheckRecord,
     member: Member,
@@ -225,7 +237,7 @@ export class OutputLedger {
     known.set(item.index, item);
     record.diverged.set(member, known);
     record.divergedAt ??= now;
-    // A connection that has parted stays apart: what was first tells the most.
+    // Once a connection has diverged it fails every later check, so only its first divergence is reported.
     const of = record.check.items[item.index];
     const before = this.divergences.some(
       (one) => one.member === member && one.client === of?.client && one.clientIss === of.clientIss,
@@ -246,14 +258,16 @@ export class OutputLedger {
       return;
     }
     if (this.primary === null) return;
-    let mails = 0;
+    let reportsSent = 0;
     for (const record of this.records.values()) {
-      if (record.version === record.acknowledgedVersion || mails >= bounds.outputReportsPerTick) continue;
-      const news = record.version !== record.reportedVersion;
-      if (now - record.reportedAt < (news ? bounds.outputReportMs : bounds.outputReportRetryMs)) continue;
+      if (record.version === record.acknowledgedVersion || reportsSent >= bounds.outputReportsPerTick)
+        continue;
+      const hasChanged = record.version !== record.reportedVersion;
+      if (now - record.reportedAt < (hasChanged ? bounds.outputReportMs : bounds.outputReportRetryMs))
+        continue;
       record.reportedVersion = record.version;
       record.reportedAt = now;
-      mails++;
+      reportsSent++;
       const { self } = this.options;
       const diverged = [...(record.diverged.get(self)?.values() ?? [])].slice(0, maxDivergedPerReport);
       const verdicts = verdictsOf(record, self);
@@ -262,19 +276,22 @@ export class OutputLedger {
     }
   }
 
-  /** By the verdicts of all, or of those that there are when the wait is over. */
+  /**
+   * Judges a check that has a divergence, once all members have reported or the wait for them has timed out.
+   */
   private judgeRecord(record: CheckRecord, now: number, out: LedgerEffect[]): void {
     const { self, waitMs, primaryDiverged } = this.options;
     const others = this.guests.filter((member) => member !== record.check.proposer);
-    const told = (member: Member): boolean =>
+    const hasReported = (member: Member): boolean =>
       record.verdicts.get(member)?.every((code) => code !== noVerdict && verdictNames[code] !== 'late') ??
       false;
     if (this.handsOver) return;
-    if (!others.every(told) && now - (record.divergedAt ?? now) < waitMs + bounds.outputReportRetryMs) return;
+    if (!others.every(hasReported) && now - (record.divergedAt ?? now) < waitMs + bounds.outputReportRetryMs)
+      return;
     record.divergedAt = null;
     for (let index = 0; index < record.check.items.length; index++) {
       const judgement = judge(self, {
-        newcomer: this.other !== null,
+        newcomer: this.lastOtherPrimary !== null,
         proposer: record.check.proposer,
         agreed: [...record.verdicts].flatMap(([member, codes]) => (codes[index] === 0 ? [member] : [])),
         diverged: [...record.diverged].flatMap(([member, items]) => {
@@ -286,43 +303,48 @@ export class OutputLedger {
       });
       const flow = record.check.items[index];
       const where = `port ${flow?.port ?? 0}, ${flow?.client ?? ''}, check ${record.view}/${record.op}`;
-      // Whom clients can believe takes over, if there is one left; nobody is made a copy of a guest that forgot something.
-      const right = [...judgement.right, ...judgement.heal.filter((member) => this.knowsBetter(member))];
-      const believed = right.filter((member) => member !== self && this.guests.includes(member));
-      if ((judgement.majority.length > 0 || right.length > 0) && !this.alone) {
-        this.alone = true;
+      // If a member that matches what clients received still has a guest, leadership moves to it. No member
+      // is resynced from a guest that lacks state which clients have seen.
+      const right = [
+        ...judgement.right,
+        ...judgement.heal.filter((member) => this.hasStateMissingHere(member)),
+      ];
+      const trusted = right.filter((member) => member !== self && this.guests.includes(member));
+      if ((judgement.majority.length > 0 || right.length > 0) && !this.reportedOwnDivergence) {
+        this.reportedOwnDivergence = true;
         const moves = primaryDiverged === 'transfer-leadership';
-        const better = believed.length === 0 && moves ? judgement.majority : believed;
+        const better = trusted.length === 0 && moves ? judgement.majority : trusted;
         const again = now - this.handedOverAt < bounds.outputHandOverAgainMs;
         const yieldsTo = again ? [] : better;
         out.push({ type: 'primary-diverged', reason: where, yieldsTo });
         if (yieldsTo.length > 0) {
           this.handsOver = true;
           this.handedOverAt = now;
-          this.healing.clear();
+          this.resyncing.clear();
           return;
         }
-        if (better.length > 0) return this.believeItself(where, out);
+        if (better.length > 0) return this.resyncAllOthers(where, out);
       }
       if (judgement.majority.length > 0 && primaryDiverged === 'transfer-leadership') continue;
       for (const member of judgement.heal) {
-        if (this.healing.has(member) || right.includes(member)) continue;
-        this.healing.add(member);
+        if (this.resyncing.has(member) || right.includes(member)) continue;
+        this.resyncing.add(member);
         out.push({ type: 'heal', member, reason: where });
       }
     }
   }
 
   /**
-   * It has handed over before, and whoever took over was contradicted as well. What clients hear from now on has to be one
-   * guest's word.
+   * Makes the local guest authoritative, and resyncs all others from it. This replica has recently handed
+   * over, and its successor was contradicted too. Another transfer would not help, and from now on clients
+   * must get consistent output from one guest.
    */
-  private believeItself(reason: string, out: LedgerEffect[]): void {
+  private resyncAllOthers(reason: string, out: LedgerEffect[]): void {
     const { self } = this.options;
-    this.forgetSaid(self);
+    this.forgetDivergences(self);
     for (const member of this.guests) {
-      if (member === self || this.healing.has(member)) continue;
-      this.healing.add(member);
+      if (member === self || this.resyncing.has(member)) continue;
+      this.resyncing.add(member);
       out.push({ type: 'heal', member, reason });
     }
   }
@@ -348,7 +370,8 @@ function describe(record: CheckRecord, member: Member, item: DivergedItem): Dive
   const tail = record.tails[item.index];
   const difference = tail === undefined ? null : firstDifference({ end: position, bytes: tail }, found);
   const shown = difference?.found ?? item.tail.slice(-bounds.outputShownBytes);
-  // More was said than was expected, and what was expected is the same, all of it that was not known to be equal.
+  // If the member has produced more output than expected, and all bytes after the agreed prefix are retained
+  // and equal, then the first difference is the first extra byte.
   const keptFrom = position - Math.min(tail?.length ?? 0, item.tail.length);
   const extra =
     difference?.at === null && item.position > position && keptFrom <= item.agreed ? position : null;

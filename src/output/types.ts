@@ -1,4 +1,6 @@
-/** What the core of output checking is told, and what it wants done. Times are milliseconds. */
+/**
+ * The events and effects of `OutputLedger` (ledger.ts), the core of output checks. Times are milliseconds.
+ */
 import type { OutputMail } from '../wire/output-mail.js';
 import type { VerdictRecord } from '../wire/output-check.js';
 
@@ -6,20 +8,22 @@ export type Member = number;
 
 export interface LedgerOptions {
   readonly self: Member;
-  /** How long the primary waits for the others' verdicts before it judges a divergence by those that it has. */
+  /**
+   * How long the primary waits for the other members' verdicts before it judges a divergence without them.
+   */
   readonly waitMs: number;
   readonly primaryDiverged: 'heal-backups' | 'transfer-leadership';
 }
 
 export type LedgerEvent =
-  /** The primary's data plane has output to be compared. */
+  /** The primary's data plane has prepared a check of its recent output, which must be proposed. */
   | {
       readonly type: 'due';
       readonly now: number;
       readonly payload: Uint8Array;
       readonly tails: readonly Uint8Array[];
     }
-  /** A check has come through the log. */
+  /** A check entry is committed. */
   | {
       readonly type: 'check';
       readonly now: number;
@@ -27,49 +31,55 @@ export type LedgerEvent =
       readonly op: number;
       readonly payload: Uint8Array;
     }
-  /** This replica has compared. */
+  /** This replica has compared its own guest's output with a check. */
   | { readonly type: 'verdicts'; readonly now: number; readonly records: readonly VerdictRecord[] }
   | { readonly type: 'mail'; readonly now: number; readonly from: Member; readonly mail: OutputMail }
-  /** Who leads now, as this replica knows it. */
+  /** The current view and its primary, as far as this replica knows. */
   | { readonly type: 'primary'; readonly now: number; readonly view: number; readonly primary: Member | null }
-  /** What `primary-diverged` asked for did not come about. */
+  /** The leadership transfer that the effect `primary-diverged` requested has failed. */
   | { readonly type: 'not-transferred'; readonly now: number }
   /** The members that run a guest now. */
   | { readonly type: 'guests'; readonly members: readonly Member[] }
-  /** A member's guest is a copy of the primary's again, or starts anew. */
+  /** A member's guest was resynced or restarted, so its earlier divergences no longer apply. */
   | { readonly type: 'healed'; readonly member: Member }
   | { readonly type: 'tick'; readonly now: number };
 
 export type LedgerEffect =
   | { readonly type: 'propose'; readonly payload: Uint8Array }
   | { readonly type: 'mail'; readonly to: Member; readonly mail: OutputMail }
-  /** State transfer from the primary would make this member's guest right. */
+  /** This member's guest has diverged, and must be resynced from the primary. */
   | { readonly type: 'heal'; readonly member: Member; readonly reason: string }
-  /** A majority says the same, and this primary something else. `yieldsTo`: members whose output should count instead. */
+  /**
+   * This primary's output is contradicted by a majority, or by a guest that matches what clients received.
+   * `yieldsTo`: the members to which leadership should move; empty: it stays here.
+   */
   | { readonly type: 'primary-diverged'; readonly reason: string; readonly yieldsTo: readonly Member[] }
   | { readonly type: 'divergence'; readonly divergence: Divergence };
 
 export interface Divergence {
   readonly view: number;
   readonly op: number;
-  /** In the check. */
+  /** The index of the connection among the check's items. */
   readonly index: number;
   readonly member: Member;
   readonly client: string;
-  /** Tells connections on the same ports apart. */
+  /** The client's initial sequence number, which distinguishes connections that use the same ports. */
   readonly clientIss: number;
   readonly port: number;
-  /** What was compared: this many bytes of the connection's output. */
+  /** The number of bytes of the connection's output that the check covers. */
   readonly position: number;
-  /** This much had been found equal before. */
+  /** The number of bytes that earlier checks had found equal. */
   readonly agreed: number;
   readonly cause: string;
-  /** The first byte of the output that differs; null: it is older than what is kept. */
+  /** The position of the first byte that differs; null: that byte is no longer retained. */
   readonly firstDifferent: number | null;
-  /** Bytes around it, hexadecimal; null: not kept. */
+  /**
+   * The bytes around that position in hexadecimal, as the check's proposer produced them (`expected`; null if
+   * they are not retained) and as the member did (`found`).
+   */
   readonly expected: string | null;
   readonly found: string;
-  /** Where these bytes begin. */
+  /** The position in the output at which `expected` and `found` begin. */
   readonly from: number;
 }
 
