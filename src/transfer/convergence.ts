@@ -1,47 +1,59 @@
-/** When the rounds of a resync end, and how much the guest is throttled so that they do. */
+/**
+ * Decides when the pre-copy rounds of a resync end, and how much to throttle the guest so that they converge.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import type { TransferOptions } from './types.js';
 
-/** Percent of the time that the vCPUs sleep. Each step halves their speed. */
+/** The percentage of time for which the vCPUs sleep. Each step roughly halves their speed. */
 const throttleSteps = [50, 75, 88, 94, 97, 99] as const;
-/** The last round is planned for this share of the longest pause. */
+/** The share of `pauseMaxMs` that the final round may be expected to take. It is less for a spare backup. */
 const pauseShare = 1 / 4;
 const sparePauseShare = 1 / 10;
 
 export interface Rounds {
   readonly rounds: number;
-  /** Of the last round. */
+  /** The number of pages in the most recent round, which took `roundMs`. */
   readonly roundPages: number;
   readonly roundMs: Milliseconds;
-  /** The most time that a page has taken in any large round. */
+  /** The highest time per page of any large round. */
   readonly slowestPageMs: Milliseconds;
-  /** Dirtied since it began. */
+  /** The number of pages that the guest has dirtied since the most recent round began. */
   readonly pendingPages: number;
   readonly throttle: number;
 }
 
-function lastRoundMs({ roundPages, roundMs, pendingPages }: Rounds): Milliseconds {
+function expectedFinalRoundMs({ roundPages, roundMs, pendingPages }: Rounds): Milliseconds {
   return (roundMs * pendingPages) / Math.max(1, roundPages);
 }
 
-/** The last round says little of a guest that writes the same bytes for a while, and then new ones. */
+/**
+ * Whether the final round fits the pause that is allowed for a spare backup. The estimate uses the slowest
+ * round and not the most recent one, because a guest may rewrite the same bytes for a while, which is cheap,
+ * and then write new ones.
+ */
 function fitsSparePause(last: Rounds, { pauseMaxMs }: TransferOptions): boolean {
   return last.pendingPages * last.slowestPageMs <= pauseMaxMs * sparePauseShare;
 }
 
-/** Whether clients would wait for a spare backup's link. The guest stays paused for a first round, and for one too large to be copied. */
+/**
+ * Whether the final round would make clients wait for the link to a spare backup. The guest stays paused
+ * while pages are sent if no pre-copy round has run, or if there are more pages than `copiedPages`.
+ */
 export function delaysClients(last: Rounds, options: TransferOptions): boolean {
   return last.rounds === 0 || (last.pendingPages > options.copiedPages && !fitsSparePause(last, options));
 }
 
-/** As `nextRound`, for a backup that the VM can do without: no throttle, and only a short last round. */
+/**
+ * Like `nextRound`, for a backup that protection does not need: the guest is never throttled, and the final
+ * round must be short.
+ */
 export function nextSpareRound(last: Rounds, options: TransferOptions): 0 | null {
-  // More is written until the guest is paused.
+  // The guest dirties more pages until it is paused, so allow for twice as many.
   const fits = fitsSparePause({ ...last, pendingPages: 2 * last.pendingPages }, options);
-  return fits && lastRoundMs(last) <= options.pauseMaxMs * sparePauseShare ? null : 0;
+  return fits && expectedFinalRoundMs(last) <= options.pauseMaxMs * sparePauseShare ? null : 0;
 }
 
-/** The throttle for a further round; null: pause the guest for the last one. */
+/** Returns the throttle for another pre-copy round, or null to pause the guest for the final round. */
 export function nextRound(
   last: Rounds,
   { settledPages, roundsMax, pauseMaxMs }: TransferOptions,
@@ -51,8 +63,8 @@ export function nextRound(
   const shrinks = pendingPages * 10 <= roundPages * 8;
   if (shrinks && rounds < roundsMax) return throttle;
   const budgetMs = pauseMaxMs * pauseShare;
-  if (lastRoundMs(last) <= budgetMs) return null;
-  // A short round says little about the speed of the link.
+  if (expectedFinalRoundMs(last) <= budgetMs) return null;
+  // A short round is a poor measure of the link's speed, so the throttle is not raised yet.
   if (roundMs <= budgetMs && rounds < roundsMax) return throttle;
   return throttleSteps.find((step) => step > throttle) ?? (shrinks ? throttle : null);
 }

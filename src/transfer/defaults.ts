@@ -1,4 +1,4 @@
-/** The bounds of sessions, as every replica has them. */
+/** The limits and timeouts of sessions, which are the same on every replica. */
 import { bounds } from '../lib/bounds.js';
 import type { NodeId } from '../consensus/types.js';
 import type { TransferOptions } from './types.js';
@@ -6,7 +6,7 @@ import type { TransferOptions } from './types.js';
 export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'): TransferOptions {
   return {
     self,
-    // See Fabric::Conceal.
+    // With `shm` and `verbs`, a write may still arrive after its session is closed. See `Fabric::Conceal`.
     closesAtOnce: fabric === 'tcp',
     offerRetryMs: bounds.transferOfferRetryMs,
     offerWaitMs: bounds.transferOfferWaitMs,

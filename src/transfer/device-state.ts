@@ -1,24 +1,28 @@
 /**
- * Which devices of two guests differ: the files of falcon-save-state (native/qemu/migration/falcon-state.c), taken apart.
+ * Finds the devices that differ between two guests, by parsing the files that `falcon-save-state` writes
+ * (native/qemu/migration/falcon-state.c).
  *
- * The devices' own part is QEMU's stream, whose sections have a header and a footer but no length: where one ends is
- * found by the header of the next, which the file's list of sections names, right behind a footer of the one before.
- * Nothing here trusts the bytes: a file that is not read to its end is said to be unreadable, not guessed at.
+ * The device state in such a file is QEMU's migration stream, whose sections have a header and a footer but
+ * no length. The file lists the sections in order. So the parser finds the end of a section by searching for
+ * the next section's header directly after a matching footer.
+ *
+ * The input is not trusted. A file that cannot be parsed to its end is reported as unreadable, and nothing is
+ * guessed.
  */
 
-/** A part of two states that is not the same: a device, or a memory beside the main one. */
+/** A part of the state that differs between two guests: a device, or a memory region other than main RAM. */
 export interface DeviceDifference {
   readonly name: string;
-  /** How many bytes differ, and of how many. */
+  /** The number of bytes that differ, out of `of`. */
   readonly bytes: number;
   readonly of: number;
 }
 
 export interface DeviceComparison {
-  /** Devices and memories that either side has. */
+  /** The number of devices and memory regions that at least one side has. */
   readonly parts: number;
   readonly differing: readonly DeviceDifference[];
-  /** Why they could not be told apart; null: they could. */
+  /** Why the states could not be parsed; null: they were compared. */
   readonly trouble: string | null;
 }
 
@@ -34,11 +38,11 @@ const emptyPage = new Uint8Array(pageBytes);
 
 interface Section {
   readonly name: string;
-  /** What its header holds behind its number. */
+  /** The bytes of the section's header that follow its id. */
   readonly header: Buffer;
 }
 
-/** Sections of devices, and pages of memories; both by name. */
+/** A parsed file: each device's section, and each memory region's pages, both by name. */
 interface State {
   readonly sections: Map<string, Uint8Array>;
   readonly memories: Map<string, Map<number, Uint8Array>>;
@@ -96,7 +100,7 @@ export function compareDeviceStates(source: Uint8Array, target: Uint8Array): Dev
   for (const name of sections) {
     const [a, b] = [ours.sections.get(name), theirs.sections.get(name)];
     const of = Math.max(a?.length ?? 0, b?.length ?? 0);
-    // One that only one side has differs even if it is empty.
+    // A section that only one side has differs even if it is empty.
     note(name, a === undefined || b === undefined ? Math.max(of, 1) : differingBytes(a, b), of);
   }
   const memories = union(ours.memories, theirs.memories);
@@ -178,13 +182,17 @@ function split(stream: Buffer, listed: readonly Section[]): Map<string, Uint8Arr
   const footer = stream.length - 6;
   if (footer < from || !isFooter(stream, footer, before.id) || stream.at(-1) !== endOfStream)
     throw new Unreadable(`the end of ${before.name} is not found`);
-  // What QEMU's migration omits follows its state, and ends like it (native/qemu/migration/falcon-omitted.c).
+  // Falcon appends the state that QEMU's migration omits, and ends it with the same footer as the stream
+  // (native/qemu/migration/falcon-omitted.c).
   const omitted = stream.lastIndexOf(Buffer.concat([stream.subarray(footer), Buffer.from('FMOR')]));
   close(omitted < from ? footer : omitted);
   return sections;
 }
 
-/** Where the header of `section` begins: behind the footer of section number `before`, if there is one. */
+/**
+ * Returns the offset of the header of `section`. It must directly follow the footer of the section with the
+ * id `before`, unless that is null.
+ */
 function findHeader(stream: Buffer, section: Section, before: number | null, from: number): number {
   for (let at = from; ; at++) {
     const named = stream.indexOf(section.header, at + 5);
@@ -199,7 +207,7 @@ function isFooter(stream: Buffer, at: number, id: number): boolean {
   return stream[at] === sectionFooter && stream.readUInt32BE(at + 1) === id;
 }
 
-/** What only one of them has counts as different. */
+/** Counts the bytes that differ. Bytes beyond the end of the shorter array count as different. */
 function differingBytes(a: Uint8Array, b: Uint8Array): number {
   if (Buffer.compare(a, b) === 0) return 0;
   const shorter = Math.min(a.length, b.length);
@@ -216,7 +224,7 @@ function total(numbers: readonly number[]): number {
   return numbers.reduce((sum, value) => sum + value, 0);
 }
 
-/** Ends early, by throwing, when there is not so much to read. */
+/** Reads `count` items. A corrupt, huge `count` is harmless, because `item` throws at the end of the file. */
 function repeat<Item>(count: number, item: () => Item): Item[] {
   const items: Item[] = [];
   for (let i = 0; i < count; i++) items.push(item());

@@ -1,6 +1,7 @@
 /**
- * A last sync sends a backup what its disks lack after a halt. No guest runs, so it is one round. The target stages what
- * comes, so an abort changes nothing. Both sides learn of a lost peer from `poll`, and not from the connection.
+ * A last sync brings a backup's disks up to date after the VM has halted. No guest is running, so one round
+ * is enough. The target stages the incoming pages, so an abort leaves its disks unchanged. Both sides learn
+ * of a lost peer from `poll`, and ignore a broken connection.
  *
  *   source: opening -> offering -> copying
  *   target: opening -> filling -> applying
@@ -23,7 +24,7 @@ export class LastSyncSource extends SourceSession<'copying', LastSyncStep> {
   protected onAnswer(answer: Answer): void {
     const { now, options, setting } = this.host;
     if (answer.type === 'poll') {
-      // The timeout grows with the fsync times, also during a wait.
+      // `failingMs` grows with the members' fsync times, even during a wait, so the deadline is recomputed.
       this.deadline = this.progressAt + options.failingMs;
       return void this.supervise(answer.viable);
     }

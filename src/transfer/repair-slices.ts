@@ -1,7 +1,9 @@
 /**
- * `sync --whole` of a backup that protection rests on. One session over all of its disks would outlast any client's
- * patience, so the work is spread over a row of checkpoints. Each also compares one slice of the disks, and releases the
- * output that has waited for it. Slices are numbered from 1 and taken from the end; slice 1 also covers all memory.
+ * Splits `falcon sync --whole` into slices, for a backup that protection depends on. One session over all of
+ * its disks would hold output for longer than any client waits, so the work is spread over a series of
+ * resyncs. Each also compares one slice of the disks, and then releases the output that has waited for it.
+ *
+ * Slices are numbered from 1, and processed from the highest down. Slice 1 also covers all memory.
  */
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -12,21 +14,24 @@ import type { TransferRecord } from './types.js';
 export class RepairSlices {
   private readonly due = new Map<NodeId, { readonly slice: number; readonly done: TransferRecord | null }>();
 
-  /** `count`: 0 for a single session. */
+  /** Starts a repair in `count` slices. With 0, a single session does all the work. */
   begin(peer: NodeId, count: number): void {
     this.due.set(peer, { slice: count, done: null });
   }
 
-  /** 0: the repair is not sliced. */
+  /** Returns the slice that the peer's next session compares; 0: the repair is not sliced. */
   next(peer: NodeId): number {
     return this.due.get(peer)?.slice ?? 0;
   }
 
-  /** Returns the record with the figures of the slices before it, and with what is left. */
+  /**
+   * Records a completed slice. Returns `record` with the figures of the earlier slices added, and with
+   * `continues` set if slices remain.
+   */
   finished(record: TransferRecord, slice: number): TransferRecord {
     const due = this.due.get(record.peer);
     assert(due !== undefined, 'a repair was asked for');
-    // It was asked for anew meanwhile, and starts over.
+    // The repair was requested again meanwhile, and starts over.
     if (due.slice !== slice) return { ...record, continues: true };
     const figures: RoundFigures = due.done === null ? record : sum(due.done, record);
     const durationMs = record.durationMs + (due.done?.durationMs ?? 0);

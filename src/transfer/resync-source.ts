@@ -1,8 +1,9 @@
 /**
- * The source of a resync: the primary, which makes a member's guest equal to its own.
+ * The source side of a resync, in which the primary makes a member's guest equal to its own.
  *
- *   opening -> offering -> copying (rounds, the guest runs) -> settling (few pages are left)
- *     -> syncing (vm-sync is in the log) -> pausing -> final (both guests are paused) -> sending -> resuming -> confirming
+ *   opening -> offering -> copying (pre-copy rounds, while the guest runs) -> settling (few pages remain)
+ *     -> syncing (`vm-sync` is proposed) -> pausing -> final (both guests are paused) -> sending
+ *     -> resuming -> confirming (the target loads the checkpoint)
  */
 import { isSlow } from '../backups/lag.js';
 import { isBrief, isUrgent, reasonOf } from '../backups/session-queue.js';
@@ -32,11 +33,11 @@ const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
 
 const tooSlow = 'it does not keep up with what the guest writes';
 
-/** Why a session is given up that has compared disks. */
+/** The reasons for which a session that compares disks is aborted. */
 export const damaged = 'its disks differ where the guest has not written';
 export const unknown = 'it is not known what has changed since its last resync';
 
-const nothing: RoundFigures = {
+const noFigures: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
   ...{ digestNs: 0, waitNs: 0, refineNs: 0, moveNs: 0 },
 };
@@ -46,16 +47,19 @@ export const noProgress: RoundProgress = { passed: 0, all: 0 };
 export interface ResyncHost extends SourceHost {
   readonly queue: SessionQueue;
   readonly resyncs: readonly ResyncSource[];
-  /** Their disks differ from this host's, and no operator has chosen the correct ones, so only changes are sent. */
+  /**
+   * The members whose disks were found to differ from this host's. Until an operator has chosen the correct
+   * disks, their resyncs send only the guest's changes, so that neither version is overwritten.
+   */
   readonly differing: Set<NodeId>;
-  /** Where the requested comparison of their disks begins. */
+  /** For each member, the position at which the requested comparison of its disks starts. */
   readonly compareFrom: ReadonlyMap<NodeId, number>;
   readonly slices: RepairSlices;
   isOutpaced(peer: NodeId, now: Milliseconds): boolean;
   lagOf(resync: ResyncSource): Milliseconds;
 }
 
-/** What an operator sees of the session that runs. */
+/** The status of a running resync, as shown to operators. */
 export interface SourceStatus {
   readonly session: SessionId;
   readonly peer: NodeId;
@@ -65,7 +69,7 @@ export interface SourceStatus {
   readonly pages: number;
   readonly sent: number;
   readonly pendingPages: number;
-  /** Of the round that runs, which began at `roundAt`. */
+  /** The progress of the current round, which began at `roundAt`. */
   readonly disks: RoundProgress;
   readonly memory: RoundProgress;
   readonly roundAt: Milliseconds;
@@ -74,13 +78,13 @@ export interface SourceStatus {
   readonly lane: number;
   readonly generation: number | null;
   readonly throttle: number;
-  /** The target keeps its guest until all has arrived. */
+  /** The target stages the incoming pages, and keeps its guest intact until all have arrived. */
   readonly staged: boolean;
   /** The target joins the checkpoint stream. */
   readonly passive: boolean;
-  /** The two have turned out to share no state, so all of the disks is compared. */
+  /** The two sides share neither a checkpoint nor a disk generation, so the disks are compared in full. */
   readonly full: boolean;
-  /** The same for the memory in use. */
+  /** The two sides share no checkpoint, so all memory in use is compared. */
   readonly comparesAll: boolean;
 }
 
@@ -89,44 +93,50 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   lane = 0;
   cause: Cause = 'fill';
   protected offer: MessageOf<'offer'> | null = null;
-  /** When the target said last that it is preparing; null: never. */
+  /** When the target last reported that it is still preparing its guest; null: it never has. */
   private preparingAt: Milliseconds | null = null;
-  /** When the vm-sync is proposed. */
+  /** The earliest time at which the `vm-sync` may be proposed. */
   private proposeAt: Milliseconds = 0;
-  /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */
-  private unledSince: Milliseconds | null = null;
+  /**
+   * Since when this replica has not been a primary that the target follows; null: it is one. Only an initial
+   * sync survives that (see `outlastsElection`).
+   */
+  private notLeadingSince: Milliseconds | null = null;
   private based = false;
-  /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
+  /**
+   * The newest disk generation that both sides have; 0: there is none; null: the peer or the VM has no
+   * generations.
+   */
   private generation: number | null = null;
-  /** Of a repair (repair-slices.ts); 0: none. */
+  /** The slice of a repair that this session compares (repair-slices.ts); 0: none. */
   private slice = 0;
-  /** Percent that this session needs the guest to be throttled by. */
+  /** The throttle that this session needs, in percent. The guest gets the highest of all sessions. */
   throttle = 0;
-  /** How long the last round took. */
+  /** How long the most recent round took, without the latency of its round trips. */
   roundMs: Milliseconds = 0;
   slowestPageMs: Milliseconds = 0;
   rounds = 0;
-  /** Of all rounds that have begun. */
+  /** The total number of pages in all rounds that have begun. */
   begunPages = 0;
-  /** When delivery stopped behind the vm-sync. */
+  /** When the delivery of input stopped after the `vm-sync`. */
   private heldAt: Milliseconds = 0;
-  /** A resync of another backup would have been done so long ago. */
+  /** How long ago a resync of another backup would have completed (src/backups/lag.ts). */
   lagMs: Milliseconds = 0;
   private disks = noProgress;
   private memory = noProgress;
-  /** Of disks that were compared (`checked`). */
+  /** What the comparison of the disks has found, if the cause is `checked`. */
   private damage: DiskDamage = { pages: 0, first: [], next: 0 };
-  /** Pages of the round that runs, and changed since it was begun. */
+  /** The number of pages in the current round, and the number that were dirtied since it began. */
   roundPages = 0;
   pendingPages = 0;
   private parts: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, sendMs: 0, resumeMs: 0 };
-  /** When the round, or the step of the pause, that runs was begun. */
+  /** When the current round, or the current step of the pause, began. */
   private stepAt: Milliseconds = 0;
-  /** The last round needs the guest no more: it is over, or continues from a copy. */
+  /** The final round no longer needs the guest to be paused: it is complete, or continues from a buffer. */
   private finalTaken = false;
   private saved = false;
-  private figures = nothing;
-  private finalFigures = nothing;
+  private figures = noFigures;
+  private finalFigures = noFigures;
   private stateBytes = 0;
   private covered = 0;
   private postponed = false;
@@ -135,7 +145,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     return reasonOf(this.cause);
   }
 
-  /** From the vm-sync on, finishing is quicker than aborting. */
+  /**
+   * Whether the session may be aborted for a more urgent one. From the `vm-sync` on, finishing is quicker.
+   */
   get mayYield(): boolean {
     return ['opening', 'offering', 'copying', 'settling'].includes(this.phase);
   }
@@ -176,7 +188,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.emit({ type: 'open', lane, holdsInput, urgent, key: this.key });
   }
 
-  /** Whether the target's QEMU or disk hangs; null: this session does not show it. */
+  /** Returns whether the target's QEMU or disk hangs, or null if the current phase gives no evidence. */
   hangs(now: Milliseconds): boolean | null {
     const { failingMs, slowestBytesPerMs } = this.host.options;
     if (this.phase === 'offering' && now - (this.preparingAt ?? this.startedAt) > failingMs) return true;
@@ -187,11 +199,14 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   tick(): void {
     const peer = this.target;
     if (this.outlastsElection(this.host.facts.able && peer?.reachable === true)) return;
-    // Every long request is suspected for a moment. A session waits that out, unless it is a checkpoint that pauses a successor.
+    // Any slow request makes the guard suspect the guest for a moment. A session that has not reached its
+    // `vm-sync` waits for the guard's decision. The exception is a short resync of a backup that protection
+    // depends on: it keeps a possible successor paused, so it is postponed.
     const waits = (longWork.includes(this.reason) || peer?.mustStage !== true) && this.mayYield;
     if (!this.host.facts.able && this.phase !== 'confirming') return this.end(sourceNoMore);
     if (this.host.facts.suspected && !waits && this.phase !== 'confirming') return this.postpone();
-    // A passive target may have been activated from a later checkpoint.
+    // The target's `syncOp` may be later than this session's: a passive target may already have been
+    // activated from a later checkpoint.
     if (this.phase === 'confirming' && peer?.reachable && peer.whole && peer.syncOp >= this.op)
       return this.end(null);
     if (!this.supervise(peer?.reachable === true)) return;
@@ -199,25 +214,29 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.propose();
   }
 
-  /** Only the vm-sync needs leadership. So an initial sync keeps copying for a while without it, and loses nothing to an election. */
-  private outlastsElection(led: boolean): boolean {
+  /**
+   * Returns true while an initial sync continues although this replica does not lead its target. Only the
+   * `vm-sync` needs leadership, so the rounds continue for up to `failingMs`, and an election costs no
+   * progress.
+   */
+  private outlastsElection(leadsTarget: boolean): boolean {
     const copies = this.reason === 'fill' && (this.phase === 'copying' || this.phase === 'settling');
-    if (!led) {
+    if (!leadsTarget) {
       const { now, facts, options } = this.host;
-      this.unledSince ??= now;
-      return copies && facts.runs === true && now - this.unledSince < options.failingMs;
+      this.notLeadingSince ??= now;
+      return copies && facts.runs === true && now - this.notLeadingSince < options.failingMs;
     }
-    if (this.unledSince !== null && this.phase === 'settling') {
+    if (this.notLeadingSince !== null && this.phase === 'settling') {
       this.phase = 'copying';
       this.emit({ type: 'collect' });
     }
-    this.unledSince = null;
+    this.notLeadingSince = null;
     return false;
   }
 
   private propose(): void {
     const { now, facts } = this.host;
-    if (this.phase !== 'settling' || this.unledSince !== null || now < this.proposeAt || facts.suspected)
+    if (this.phase !== 'settling' || this.notLeadingSince !== null || now < this.proposeAt || facts.suspected)
       return;
     this.phase = 'syncing';
     this.emit({ type: 'propose' });
@@ -243,7 +262,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (message.epoch !== undefined) this.emit({ type: 'rebase', epoch: message.epoch });
     if (!based && generation !== null && generation > 0) this.emit({ type: 'limit-disks', generation });
     if (knowsChanges && this.slice > 0) this.emit({ type: 'add-slice', slice: this.slice });
-    // From here on every change counts: without a base the first round looks at all pages there are.
+    // Collect the dirty log now, so that every later change is tracked. Without a common checkpoint, the
+    // first round examines all pages.
     this.emit({ type: 'collect' });
   }
 
@@ -268,13 +288,13 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       case 'held':
         if (this.phase !== 'syncing') return;
         this.stepAt = this.heldAt = this.host.now;
-        // A throttled vCPU sleeps even when paused, and the last collection would wait for it.
+        // A throttled vCPU sleeps even while the guest is paused, and the final collection would wait for it.
         this.setThrottle(0);
         return this.pause(answer.op);
       case 'paused':
         if (this.phase !== 'pausing') return;
         this.phase = 'final';
-        this.spent('stopMs');
+        this.recordPausePart('stopMs');
         this.emit({ type: 'collect' });
         return;
       case 'saved':
@@ -284,7 +304,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       case 'sent':
         if (this.phase !== 'sending') return;
         this.phase = 'resuming';
-        this.spent('sendMs');
+        this.recordPausePart('sendMs');
         this.stateBytes = answer.bytes;
         this.covered = answer.covered;
         this.emit({ type: 'resume' });
@@ -292,7 +312,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       case 'resumed':
         if (this.phase !== 'resuming') return;
         this.phase = 'confirming';
-        this.spent('resumeMs');
+        this.recordPausePart('resumeMs');
         this.resumed();
         return this.awaitTarget();
       default:
@@ -303,8 +323,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   private onOpened(inbox: Uint8Array): void {
     if (this.phase !== 'opening') return;
     this.allow('offerWaitMs');
-    // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
-    // memory module say, so all of it is looked at.
+    // The dirty logs show only what the guests wrote. A divergence may have another cause, such as a failing
+    // memory module, so everything is compared.
     const all = this.reason === 'diverged' || (this.reason === 'mended' && this.slice === 0);
     const lineage = this.host.setting.lineageFor(this.peer);
     this.offer = {
@@ -328,7 +348,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.sendOffer();
   }
 
-  /** The target does not see pages arrive in its memory. A repeated offer tells it that they still do. */
+  /**
+   * Extends the deadline on progress. The target does not notice one-sided writes to its memory, so the offer
+   * is repeated as a keep-alive.
+   */
   private onProgress(): void {
     if (this.phase === 'confirming') this.awaitTarget();
     else if (this.phase === 'copying') this.allowScan();
@@ -340,11 +363,12 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.pendingPages += pages;
     const outpaced = this.host.isOutpaced(this.peer, this.host.now);
     const spare = !isUrgent(this.reason) && (outpaced || this.target?.spare === true);
-    // An initial sync would have to compare all of the guest again.
+    // A spare backup's resync may be aborted if it does not converge. An initial sync may not, because it
+    // would have to compare the entire guest again.
     const dispensable = spare && this.reason !== 'fill';
     if (this.phase === 'final') {
       if (spare && delaysClients(this, this.host.options)) return this.end(tooSlow);
-      this.spent('collectMs');
+      this.recordPausePart('collectMs');
       this.round(this.rounds === 0 ? 'since-base' : 'pending', true);
       this.emit({ type: 'save' });
       return;
@@ -352,9 +376,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (this.phase !== 'copying') return;
     this.stepAt = this.host.now;
     this.allowScan();
-    if (this.reason === 'checked' && this.rounds > 0 && this.check()) return;
+    if (this.reason === 'checked' && this.rounds > 0 && this.advanceDiskCheck()) return;
     const { settledPages } = this.host.options;
-    // What has changed since the last copy is little: both guests may as well stand still for it.
+    // If few pages have changed since the last checkpoint, skip the pre-copy rounds, and send them all while
+    // both guests are paused.
     const hurry = !spare && this.based && isBrief(this.reason);
     const brief = hurry && this.host.setting.changedSince(this.peer) <= 2 * settledPages;
     if (this.rounds === 0 && !brief) return this.round(this.based ? 'since-base' : 'resident', false);
@@ -365,18 +390,22 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       return this.round('pending', false);
     }
     this.phase = 'settling';
-    // To say which pages it has changed, the guest has just been held up. It answers what it was asked meanwhile first, so
-    // that nobody waits for both. One that changes more than can be followed would only change more.
+    // Collecting the dirty pages has just stalled the guest. It gets `settleMs` to answer the requests that
+    // arrived meanwhile, so that no client waits for both that stall and the pause. A guest that dirties
+    // pages faster than they can be sent gets no such time, because it would only dirty more.
     this.proposeAt =
       this.host.now + (this.pendingPages <= settledPages && !brief ? this.host.options.settleMs : 0);
     this.propose();
   }
 
   /**
-   * Once the changes that both know of have gone over, whatever else differs on their disks is damage, but for what is written
-   * meanwhile. The second collection behind the comparison tells surely of that. True: there is still something to do.
+   * Drives the extra rounds of a resync with the cause `checked`. The first round has sent the known changes,
+   * so any disk page that still differs is damaged, unless the guest has written it meanwhile. Such writes
+   * are certain to show in the second collection of dirty pages after the comparison.
+   *
+   * Returns true if it has started a round or aborted the session, and false if the disks are intact.
    */
-  private check(): boolean {
+  private advanceDiskCheck(): boolean {
     const next = ([null, 'disks', 'pending', 'pending'] as const)[this.rounds];
     if (next != null) this.round(next, false);
     else if (this.damage.pages === 0) return false;
@@ -407,7 +436,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     }
     if (this.phase !== 'copying') return;
     this.roundPages = figures.pages;
-    // Neither a throttle nor further rounds would shorten the latency.
+    // The round trips' latency is subtracted, because neither a throttle nor further rounds would shorten it.
     this.roundMs = Math.max(0, this.host.now - this.stepAt - (this.host.options.roundLatencyMs ?? 0));
     if (figures.sent >= this.host.options.settledPages) {
       this.slowestPageMs = Math.max(this.slowestPageMs, this.roundMs / figures.pages);
@@ -424,7 +453,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.sendState();
   }
 
-  /** What has come is put in place, and forced to disks. */
+  /** Sets the deadline for the target to apply what it has received, and to fsync its disks. */
   private awaitTarget(): void {
     this.stepAt = this.host.now;
     this.allowScan(this.figures.bytes);
@@ -444,12 +473,14 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.emit({ type: 'throttle', percent: Math.max(0, ...this.host.resyncs.map((one) => one.throttle)) });
   }
 
-  private spent(step: keyof PauseParts): void {
+  private recordPausePart(step: keyof PauseParts): void {
     this.parts = { ...this.parts, [step]: this.host.now - this.stepAt };
     this.stepAt = this.host.now;
   }
 
-  /** Output no longer waits for it. */
+  /**
+   * Turns this into a background resync if only output waited for it, since another resync has overtaken it.
+   */
   private demote(): void {
     this.host.queue.lagged(this, this.lagMs);
     if (this.reason !== 'asked' || !this.host.queue.demote(this.peer)) return;
@@ -457,7 +488,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.setThrottle(0);
   }
 
-  /** The target has not failed, so its request stays, and another session follows. */
+  /**
+   * Aborts the session without counting a failure of the target. Its request stays, so another session
+   * follows.
+   */
   private postpone(): void {
     this.postponed = true;
     this.end("it is repeated once the primary's guest is no longer suspected");
@@ -470,7 +504,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     else if (this.postponed) record = { ...record, continues: true };
     else {
       queue.failed(this, now);
-      // A repair would stand in the way of the checkpoints that output waits for.
+      // A failed repair is not retried, because it would delay the checkpoints that output waits for.
       if (this.slice > 0) queue.cancel(this.peer, 'mended');
     }
     this.setThrottle(0);

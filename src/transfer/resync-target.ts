@@ -1,14 +1,18 @@
 /**
- * The target of a resync: a replica whose guest is missing, or is to be made equal to the primary's.
+ * The target side of a resync: a replica whose guest is missing, or must be made equal to the primary's.
  *
- *   preparing (the guest stands still, or a fresh one waits) -> opening -> filling
- *        -> applying (all has arrived) -> loading
+ *   preparing (the guest is paused, or an empty one is started) -> opening -> filling (pages arrive)
+ *     -> applying (all data has arrived) -> loading
  *
- * A guest that was here stays what it was until everything that makes it a copy has arrived: a session that is given up
- * before lets it go on. Where there is no room to keep what comes, or no guest was here, what is filled is no copy of
- * anything until the state is loaded, and a session that is given up discards it. An initial sync is `interrupted` for a while
- * first, and the next source sends only the pages that differ. Memory that a late source may still write to belongs to nobody,
- * so on such a fabric the next session fills a copy of it.
+ * If the replica has a guest, incoming pages are staged, and the guest stays intact until the entire
+ * checkpoint has arrived. After an earlier abort it simply resumes.
+ *
+ * If there is no guest, or no room for staging, pages are written in place. The guest is then inconsistent
+ * until the checkpoint is loaded, and an abort discards it.
+ *
+ * An aborted initial sync first stays `interrupted` for a while, so that the next source has to send only the
+ * pages that differ. On some fabrics a late write of the old source may still arrive, which makes that memory
+ * unsafe to use. There the next session continues in a duplicate of it.
  */
 import type { NodeId } from '../consensus/types.js';
 import { noGrant } from '../wire/session-mail.js';
@@ -28,16 +32,16 @@ export type TargetStatus = Readonly<
 export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   readonly kind = 'resync';
   readonly offer: MessageOf<'offer'>;
-  /** These three as in the answer to the offer. */
+  /** `based`, `generation` and `epoch` have the same meaning as in the message `accept`. */
   based = false;
   generation: number | undefined;
   private epoch: number | undefined;
-  /** The guest is what it was before the session. */
+  /** The guest from before the session is still unmodified. */
   private intact: boolean;
-  /** No guest was here. */
+  /** This is an initial sync: the replica had no guest. */
   readonly initial: boolean;
-  /** When its source was last known to be the primary. */
-  private ledAt = this.startedAt;
+  /** When the source was last known to be the primary. */
+  private sourceLedAt = this.startedAt;
 
   constructor(host: Host, peer: NodeId, offer: MessageOf<'offer'>, hasGuest: boolean) {
     super(host, offer.session, peer);
@@ -55,15 +59,16 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   tick({ primary, sourceless = false }: TargetFacts): void {
     if (this.hasAll) return;
     if (this.phase === 'interrupted') {
-      // While it waits this member is `pending`, which holds up a boot.
+      // This member has the rank `pending` while it waits, which blocks a boot, so the wait is limited.
       if (sourceless || this.timeout !== null) this.end('no source continues the initial sync');
       return;
     }
     const { now, options } = this.host;
-    if (primary === this.peer) this.ledAt = now;
-    // An initial sync has no guest to hold up, and its source may lead again. Another primary's offer ends the wait.
+    if (primary === this.peer) this.sourceLedAt = now;
+    // Without an intact guest, waiting keeps nothing paused, and the source may be elected again. An offer
+    // from another primary ends the wait.
     const waits =
-      this.phase === 'filling' && !this.intact && !sourceless && now - this.ledAt < options.failingMs;
+      this.phase === 'filling' && !this.intact && !sourceless && now - this.sourceLedAt < options.failingMs;
     if (primary !== this.peer && !waits) return this.end('the source is no longer primary');
     if (this.timeout !== null) this.end(this.timeout);
   }
@@ -78,7 +83,9 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
     this.emit({ type: 'trace', text: why });
   }
 
-  /** The source has not had the answer yet. */
+  /**
+   * Handles a repeated offer, which shows that the source is alive. It may not have received `accept` yet.
+   */
   protected override answerOffer(): void {
     if (this.phase === 'preparing' && this.host.setting.reserving?.(this.peer) === true) {
       this.allow('offerWaitMs');
@@ -113,8 +120,10 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
         if (this.generation !== undefined) this.accept = { ...this.accept, generation: this.generation };
         if (this.epoch !== undefined) this.accept = { ...this.accept, epoch: this.epoch };
         this.allowScan();
-        // A guest that cannot be kept is given up only for a source that lives now. After a pause of this process an offer may be
-        // old, and the source and its guest gone: what says so comes behind it, and no other offer does.
+        // Overwrite a guest in place only if the source is known to be alive now, so wait for a repeated
+        // offer (`answerOffer`). If this process was suspended, the first offer may be old, and the source
+        // and its guest may be gone. In that case the news of their loss follows the offer, and no further
+        // offer does.
         if (this.intact && !answer.beside) return;
         this.phase = 'filling';
         return super.answerOffer();

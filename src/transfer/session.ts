@@ -1,7 +1,9 @@
 /**
- * The state machine of every session: a resync, a verification or a last sync. The source opens it, and repeats its offer until
- * the target accepts. Each phase has a deadline. Either side may abort, and then resumes what it has paused and notifies the other.
- * A kind adds the phases between the acceptance and the end.
+ * The state machine that all sessions share: resyncs, verifications and last syncs.
+ *
+ * The source opens a session, and repeats its offer until the target accepts. Each phase has a deadline.
+ * Either side may abort, and then resumes the guest if it has paused it, and notifies the other side. Each
+ * kind of session adds its own phases between the acceptance and the end.
  */
 import type { PeerFacts } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -23,7 +25,7 @@ import type {
 
 export const sourceNoMore = 'this replica is no longer the source';
 
-/** What a session uses of the core that runs it. `now` and `out` belong to the current event. */
+/** What a session needs from the core that runs it. `now` and `out` belong to the current event. */
 export interface SessionHost {
   readonly options: TransferOptions;
   readonly setting: { readonly ramBytes: () => number };
@@ -49,13 +51,13 @@ export abstract class Session<
   readonly peer: NodeId;
   readonly startedAt: Milliseconds;
   phase: Phase | 'opening' | 'pausing' = 'opening';
-  /** Of the vm-sync; 0: the session has not reached one. */
+  /** The op of the session's `vm-sync` entry; 0: the session has not reached one. */
   op: Op = 0;
   protected readonly host: Host;
-  /** When it is aborted if nothing happens. */
+  /** When the session is aborted unless it makes progress. */
   protected deadline: Milliseconds = Infinity;
   protected pauseMs: Milliseconds = 0;
-  /** null: the session has not paused the guest. */
+  /** When the session paused the guest; null: the guest is not paused by this session. */
   private pausedAt: Milliseconds | null = null;
 
   constructor(host: Host, id: SessionId, peer: NodeId) {
@@ -77,7 +79,7 @@ export abstract class Session<
     }
   }
 
-  /** `why`: it is aborted; null: it has succeeded. */
+  /** Ends the session. `why` is the reason for an abort; null: the session has succeeded. */
   end(why: string | null): void {
     this.host.sessions = this.host.sessions.filter((one) => one !== this);
     if (this.pausedAt !== null) {
@@ -108,12 +110,14 @@ export abstract class Session<
     this.pausedAt = null;
   }
 
-  /** Restarts the deadline. */
+  /** Sets the deadline to the named timeout from now. */
   allow(timeout: 'offerWaitMs' | 'progressWaitMs' | 'pauseMaxMs' | 'failingMs'): void {
     this.deadline = this.host.now + this.host.options[timeout];
   }
 
-  /** Restarts it for a step that may read all of the memory. */
+  /**
+   * Sets the deadline for a step that may have to read all of the guest's memory, and `moreBytes` besides.
+   */
   protected allowScan(moreBytes = 0): void {
     this.allow('progressWaitMs');
     this.deadline += (this.host.setting.ramBytes() + moreBytes) / this.host.options.slowestBytesPerMs;
@@ -130,7 +134,7 @@ export abstract class Session<
   protected abstract onAnswer(answer: Answer): void;
   protected abstract onMessage(message: SessionMessage): void;
   protected abstract onDisconnect(): void;
-  /** Before the peer is notified. */
+  /** Called when the session ends, before the peer is notified of an abort. */
   protected onClosed?(why: string | null): void;
   protected abstract onEnded(why: string | null): void;
 }
@@ -155,7 +159,10 @@ export abstract class SourceSession<
     return this.host.facts.peers.find(({ node }) => node === this.peer);
   }
 
-  /** Aborts the session or repeats its offer, if that is due. `objection`: the kind's own reason to abort. Returns whether it continues. */
+  /**
+   * Aborts the session or repeats its offer, if either is due. `objection` is a reason to abort that is
+   * specific to the kind of session. Returns whether the session continues.
+   */
   protected supervise(reachable: boolean, objection: string | null = null): boolean {
     const why = reachable ? (this.timeout ?? objection) : 'the target is unreachable';
     if (why !== null) this.end(why);
@@ -163,7 +170,7 @@ export abstract class SourceSession<
     return why === null;
   }
 
-  /** At most once in `everyMs`. */
+  /** Sends the offer, unless it was sent within the last `everyMs`. */
   protected sendOffer(everyMs = this.host.options.offerRetryMs): void {
     if (this.offer === null || this.host.now < this.offeredAt + everyMs) return;
     this.offeredAt = this.host.now;
@@ -204,12 +211,12 @@ export abstract class TargetSession<
   readonly role = 'target';
   protected accept: MessageOf<'accept'> | null = null;
 
-  /** All has arrived, so the session no longer needs its source. */
+  /** Whether all data has arrived, so that the session no longer needs its source. */
   get hasAll(): boolean {
     return this.phase === 'applying' || this.phase === 'loading';
   }
 
-  /** The source no longer runs this session. */
+  /** Called when the source no longer runs this session. Aborts it, unless all data has arrived. */
   interrupt(why: string): void {
     if (!this.hasAll) this.end(why);
   }

@@ -1,4 +1,7 @@
-/** All sessions of which this replica is the source. It starts those that the queue picks, and routes events to them. */
+/**
+ * Runs all sessions of which this replica is the source. It starts the sessions that the queue picks, and
+ * routes events to them.
+ */
 import { isSlow } from '../backups/lag.js';
 import { freeLanes, isBlocked, isBrief, isUrgent, reasonOf, SessionQueue } from '../backups/session-queue.js';
 import type { FirstLaneRequest, Slot } from '../backups/session-queue.js';
@@ -20,7 +23,7 @@ import type {
 } from './types.js';
 import { VerifySource } from './verify.js';
 
-/** Each kind has its own range of a view's session numbers. Last syncs count down. */
+/** Each kind of session has its own range of a view's session numbers. Last syncs count down. */
 const firstNumbers = { resync: 1, verify: firstVerification + 1, lastSync: sessionsPerView - 1 };
 
 export class TransferSource implements ResyncHost {
@@ -42,7 +45,7 @@ export class TransferSource implements ResyncHost {
     this.queue = new SessionQueue(options);
   }
 
-  /** The oldest first. */
+  /** The running resyncs, the oldest first. */
   get resyncs(): ResyncSource[] {
     return this.sessions.filter((one) => one instanceof ResyncSource);
   }
@@ -51,12 +54,18 @@ export class TransferSource implements ResyncHost {
     return this.resyncs.map(({ status }) => status);
   }
 
-  /** Waiting for a checkpoint of this member is of no use: they fail, or its QEMU or its disk hangs. */
+  /**
+   * Whether it is useless to wait for a checkpoint of this member: its resyncs keep failing, or its QEMU or
+   * disk hangs.
+   */
   isFailing(peer: NodeId, now: Milliseconds): boolean {
     return this.resyncs.find((one) => one.peer === peer)?.hangs(now) ?? this.queue.keepsFailing(peer);
   }
 
-  /** Output is better off with a resync of others, so the guest is neither throttled nor kept waiting for this member. */
+  /**
+   * Whether this member was slow, and enough faster ones are available for output to rely on instead. The
+   * guest is then neither throttled nor kept paused for this member.
+   */
   isOutpaced(peer: NodeId, now: Milliseconds): boolean {
     const isBusy = (one: NodeId): boolean =>
       this.slots.some((slot) => slot.peer === one && !isBrief(slot.reason)) ||
@@ -105,17 +114,17 @@ export class TransferSource implements ResyncHost {
       this.queue.beginView();
     }
     this.facts = facts;
-    // This host's disks become those of the one that leads.
+    // A backup's disks are resynced from the primary's, so the differences that were found no longer apply.
     if (facts.follows) this.differing.clear();
     this.sessions.find((one) => one instanceof VerifySource)?.tick();
     this.startOnFirstLane();
     const before = this.sessions;
     for (const resync of this.resyncs) resync.tick();
-    // The facts are older than the end of a session.
+    // If a session has just ended, the facts do not reflect that yet, so the next one starts at a later tick.
     if (this.sessions === before) this.startResync();
   }
 
-  /** The members whose resync output could wait for. */
+  /** The members that are healthy enough for output to wait for their resync. */
   private usable(now: Milliseconds): NodeId[] {
     return this.facts.peers
       .filter(({ reachable, reserved, blocked }) => reachable && !reserved && blocked !== true)
@@ -128,7 +137,10 @@ export class TransferSource implements ResyncHost {
     return this.resyncs.some((one) => one.peer === peer && one.op !== 0);
   }
 
-  /** For the queue, the other kinds weigh as much as a comparison of disks. */
+  /**
+   * The lanes and peers that are in use. Verifications and last syncs are presented to the queue as resyncs
+   * of the class `checked` on lane 0.
+   */
   private get slots(): Slot[] {
     const { resyncs } = this;
     const others = [

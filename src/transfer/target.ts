@@ -1,4 +1,7 @@
-/** All sessions of which this replica is the target, at most one of each kind. An offer that is not answered is repeated. */
+/**
+ * Runs all sessions of which this replica is the target, at most one of each kind. An offer that cannot be
+ * handled yet is ignored, because the source repeats it.
+ */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { MessageOf, SessionKind } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
@@ -16,7 +19,7 @@ export class TransferTarget implements SessionHost {
   now: Milliseconds = 0;
   out: SessionEffect[] = [];
   private facts: TargetFacts = { view: 0, primary: null };
-  /** The last session of each kind. A late offer does not start it again. */
+  /** The id of the last session of each kind, so that a delayed offer does not start it again. */
   private readonly last: Record<SessionKind, SessionId> = { resync: 0, verify: 0, 'last-sync': 0 };
 
   constructor(options: TransferOptions, setting: TargetSetting) {
@@ -54,7 +57,8 @@ export class TransferTarget implements SessionHost {
   }
 
   private onResyncOffer(from: NodeId, offer: MessageOf<'offer'>): void {
-    // The primary has aborted it. The guest resumes before the resync pauses it.
+    // A resync offer means that the primary has aborted any verification. Ending that first resumes the guest
+    // before the resync pauses it.
     this.verification?.end('a state transfer begins');
     if (offer.session <= this.last.resync || this.resync?.hasAll) return;
     const refuse = (reason: string): void => this.refuse('resync', from, offer.session, reason);
@@ -83,7 +87,7 @@ export class TransferTarget implements SessionHost {
     if (running?.peer === from) running.interrupt('another session begins');
     if (running !== undefined) return;
     const generation = this.setting.lastSyncBase?.(from, offer) ?? null;
-    // Comparing whole disks would take too long.
+    // Without a common generation the disks would have to be compared in full, which would take too long.
     if (generation === 0)
       this.refuse('last-sync', from, offer.session, 'the disks have no common generation');
     else if (generation !== null)
@@ -102,7 +106,7 @@ export class TransferTarget implements SessionHost {
     this.out.push({ type: 'send', message, kind, role: 'target', session, peer });
   }
 
-  /** It takes the place of an interrupted one. */
+  /** Adds a session. It replaces any other of its kind, which can only be an interrupted initial sync. */
   private add<Started extends Session>(session: Started): Started {
     this.last[session.kind] = session.id;
     this.sessions = [session, ...this.sessions.filter(({ kind }) => kind !== session.kind)];

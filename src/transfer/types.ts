@@ -1,9 +1,11 @@
 /**
- * The vocabulary of sessions: what goes into the two cores (source.ts, target.ts) and what comes out.
+ * The events and effects of the two session cores, source.ts and target.ts.
  *
- * Like the consensus core they never wait, read no clock and call nothing; effects are carried out in the
- * order in which they were appended, and those that take time are answered by an event that carries the session's
- * number. An answer of an earlier session changes nothing.
+ * Like the consensus core, they never wait, read no clock and perform no I/O. Effects are carried out in the
+ * order in which they were appended. An effect that takes time is answered by an event that carries the
+ * session's id, and answers to an earlier session are ignored.
+ *
+ * The comment on a step begins with who carries it out: the data plane, the guest's hypervisor, or the log.
  */
 import type { FirstLaneRequest, QueueOptions } from '../backups/session-queue.js';
 import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
@@ -18,67 +20,81 @@ import type { DeviceComparison } from './device-state.js';
 
 export interface TransferOptions extends QueueOptions {
   readonly self: NodeId;
-  /** How often an offer is repeated, and how long a target may take to make its guest ready to be filled. */
+  /** The interval at which an offer is repeated. */
   readonly offerRetryMs: Milliseconds;
+  /** How long a target may take to prepare its guest for a resync. */
   readonly offerWaitMs: Milliseconds;
-  /** Without any progress for so long a session is given up. */
+  /** A session is aborted after this long without progress. */
   readonly progressWaitMs: Milliseconds;
-  /** Nothing tells of progress within a round: it may take as long as all of the memory does at this speed. */
+  /**
+   * A round may report no progress while it runs, so its deadline allows for transferring all of the guest's
+   * memory at this rate.
+   */
   readonly slowestBytesPerMs: number;
-  /** The longest that the source's guest stands still: beyond it the session is given up. */
+  /** The longest pause of the source's guest. A session that needs more is aborted. */
   readonly pauseMaxMs: Milliseconds;
-  /** From the last byte sent until the target must be whole. */
+  /** The time allowed between sending the last byte and the target's report that its guest is running. */
   readonly confirmWaitMs: Milliseconds;
-  /** Copying while the guest runs ends when so few pages are left, or after so many rounds. */
+  /** The pre-copy rounds end when at most this many dirty pages remain. See convergence.ts. */
   readonly settledPages: number;
   /**
-   * At least so much time is between the last look at what has changed and the vm-sync behind which the guest stands still
-   * (the next tick), unless more than `settledPages` are left.
+   * The minimum time for which the guest runs between the last collection of dirty pages and the `vm-sync`
+   * that pauses it. The `vm-sync` is proposed at the first tick after that time. There is no such wait if
+   * more than `settledPages` pages remain.
    */
   readonly settleMs: Milliseconds;
-  /** What a round spends on round trips, however few pages it has. Absent: nothing. */
+  /** The time that a round spends on network round trips, however few pages it has. The default is 0. */
   readonly roundLatencyMs?: Milliseconds;
-  /** What it costs to resync another backup instead, beyond its pages. */
+  /** The fixed cost of resyncing another backup instead, on top of the time for its pages. */
   readonly switchMs: Milliseconds;
+  /** After this many pre-copy rounds, the guest is throttled unless the final round would be short enough. */
   readonly roundsMax: number;
-  /** A last round of at most so many pages is made from a copy of them, while the guest runs again. */
+  /**
+   * If the final round has at most this many pages, they are copied to a buffer and sent from there, so that
+   * the guest can resume earlier.
+   */
   readonly copiedPages: number;
-  /** See repair-slices.ts. */
+  /** The size of one slice of a repair. See repair-slices.ts. */
   readonly sliceMiB: number;
-  /** No write of a source arrives once its session is closed, so the next source may continue in the same memory. */
+  /**
+   * The fabric delivers no write of a source after its session is closed. The next source may therefore
+   * continue in the same memory.
+   */
   readonly closesAtOnce: boolean;
 }
 
-/** Pages of disks that differ though nobody has written to them since they were equal. */
+/**
+ * Disk pages that differ between two members, although the guest has not written them since they were equal.
+ */
 export interface DiskDamage {
   readonly pages: number;
-  /** The first of them, in order. */
+  /** The first few of those pages, in order. */
   readonly first: readonly { readonly disk: number; readonly page: number }[];
-  /** Where the next session is to go on; 0: all was compared. */
+  /** The position at which the next session continues the comparison; 0: everything was compared. */
   readonly next: number;
 }
 
-const disksApart = 2 ** 45;
+const diskStride = 2 ** 45;
 
-/** As the data plane tells of it. */
-export function damageOf(told: {
+/** Decodes the data plane's report, in which each position is `disk * diskStride + page`. */
+export function damageOf(report: {
   readonly pages: number;
   readonly next: number;
   readonly first: readonly number[];
 }): DiskDamage {
-  const { pages, next, first } = told;
-  const places = first.map((place) => ({ disk: Math.floor(place / disksApart), page: place % disksApart }));
+  const { pages, next, first } = report;
+  const places = first.map((place) => ({ disk: Math.floor(place / diskStride), page: place % diskStride }));
   return { pages, next, first: places };
 }
 
-/** What became of a session, kept for operators. */
+/** The result of a session, kept for operators. */
 export interface Outcome {
   readonly session: SessionId;
   readonly peer: NodeId;
   readonly ok: boolean;
-  /** Why it was aborted; empty if it was not. */
+  /** Why the session was aborted; empty if it succeeded. */
   readonly why: string;
-  /** Of the vm-sync behind which both guests were paused; 0: it did not get so far. */
+  /** The op of the `vm-sync` at which both guests were paused; 0: the session ended before that. */
   readonly op: Op;
   readonly startedAt: Milliseconds;
   readonly durationMs: Milliseconds;
@@ -86,18 +102,18 @@ export interface Outcome {
   readonly pauseMs: Milliseconds;
 }
 
-/** What comparing has shown. */
+/** The result of a verification. */
 export interface VerifyFindings extends Omit<VerifyReport, 'devices' | 'targetStoodNs'> {
   readonly devices: DeviceComparison;
-  /** How long delivery stood at the target. */
+  /** How long the delivery of input was paused on the target. */
   readonly targetPauseMs: Milliseconds;
 }
 
 export interface VerifyRecord extends Outcome {
   readonly reason: 'verify';
-  /** Of the vm-sync. */
+  /** The view of the `vm-sync` entry. */
   readonly view: View;
-  /** null: it was given up. */
+  /** null: the verification was aborted. */
   readonly findings: VerifyFindings | null;
 }
 
@@ -106,26 +122,29 @@ export interface TransferRecord extends Outcome, RoundFigures {
   readonly reason: TransferReason;
   /** Another session follows: this one was postponed, or was one slice of a repair. */
   readonly continues?: boolean;
-  /** Both sides knew a common point. */
+  /** Source and target shared an earlier checkpoint, so only the changes since then were examined. */
   readonly based: boolean;
   readonly rounds: number;
-  /** Of the last round, with both guests stopped. */
+  /** The pages that the final round examined, with both guests paused, and how many of them it sent. */
   readonly finalPages: number;
   readonly finalSent: number;
   readonly stateBytes: number;
   readonly damage: DiskDamage;
-  /** With `synchronised` output: the number of the last that the state covers. */
+  /** If output waits for checkpoints: the number of the last output frame that this checkpoint covers. */
   readonly covered: number;
   readonly pauseParts: PauseParts;
 }
 
-/** Pages that a round has passed, of all that it looks at. */
+/** The progress of a round: it has processed `passed` of `all` pages. */
 export interface RoundProgress {
   readonly passed: number;
   readonly all: number;
 }
 
-/** What the pause went to. The last round runs while the state is saved; `send` begins when both are done. */
+/**
+ * A breakdown of the pause. The final round and the saving of device state run concurrently, and `sendMs`
+ * starts when both are done.
+ */
 export interface PauseParts {
   readonly stopMs: Milliseconds;
   readonly collectMs: Milliseconds;
@@ -136,43 +155,56 @@ export interface PauseParts {
 }
 
 export interface SourceSetting {
-  /** Fresh for each session. */
+  /** Returns a new random key for the page digests of one session. */
   readonly key: () => Uint8Array;
   readonly machine: (kind: SessionKind) => string;
   readonly ramBytes: () => number;
-  /** The vm-sync at which this guest and the peer's were equal last; 0: none. */
+  /**
+   * Returns the op of the last `vm-sync` at which the local guest and the peer's were equal; 0: there is
+   * none.
+   */
   readonly baseOf: (peer: NodeId) => Op;
-  /** How many pages have changed since then, at most. */
+  /** Returns an upper bound on the number of pages that have changed since `baseOf(peer)`. */
   readonly changedSince: (peer: NodeId) => number;
-  /** Of the disks; null: the VM has none, or the peer knows no generations. */
+  /** Returns the disks' lineage; null: the VM has no disks, or the peer's protocol has no generations. */
   readonly lineageFor: (peer: NodeId) => readonly Branch[] | null;
-  /** Absent: there is no checkpoint stream. */
+  /** Returns the checkpoint stream's part of an offer to the peer; absent: there is no stream. */
   readonly streamFor?: (peer: PeerFacts) => StreamOffer;
-  /** For the offer of a last sync. */
+  /** Returns the disks' sizes and lineage, for the offer of a last sync. */
   readonly disks: () => Pick<MessageOf<'last-sync'>, 'sizes' | 'lineage'>;
 }
 
 export interface TargetSetting {
-  /** What a session must fit; null: no guest can run here. */
+  /** Returns the machine description that an offer must match; null: no guest can run here. */
   readonly machine: (kind: SessionKind) => string | null;
   readonly ramBytes: () => number;
-  /** Whether there is a guest: none; one that is being started or stopped; one that may go on as what it is; one that is kept to be examined. */
+  /**
+   * Returns the state of the local guest. `busy`: it is starting or stopping. `live`: it is consistent, and
+   * can resume if the resync is aborted. `frozen`: it is quarantined for examination.
+   */
   readonly guest: (source: NodeId) => 'none' | 'busy' | 'live' | 'frozen';
-  /** Room for the guest's memory is being taken, and the source can be told so. */
+  /**
+   * Whether the guest's memory is still being allocated, and the source understands the message `preparing`.
+   */
   readonly reserving?: (source: NodeId) => boolean;
-  /** The generation that a last sync starts from; 0: it is refused; null: its offer has to be repeated. */
+  /**
+   * Returns the generation from which a last sync starts; 0: refuse the offer; null: ignore the offer until
+   * it is repeated.
+   */
   readonly lastSyncBase?: (source: NodeId, offer: MessageOf<'last-sync'>) => number | null;
 }
 
 export interface SourceFacts {
   readonly view: View;
-  /** This replica leads `view`, and its guest runs. */
+  /** This replica can be a source: it is the primary of `view`, and its guest is running and not passive. */
   readonly able: boolean;
-  /** Its guest runs, and no session is replacing it, whoever leads. */
+  /** The local guest is running and no resync is replacing it, whether or not this replica leads. */
   readonly runs?: boolean;
-  /** No resync of these members begins. */
+  /** No resync may start with one of these members as its target. */
   readonly spared?: readonly NodeId[];
-  /** The guard is judging the guest: no state of it is captured meanwhile. */
+  /**
+   * The guard suspects the local guest of a fault. No checkpoint of it is captured until the guard decides.
+   */
   readonly suspected?: boolean;
   /** Another replica leads. */
   readonly follows?: boolean;
@@ -181,25 +213,25 @@ export interface SourceFacts {
 
 export interface TargetFacts {
   readonly view: View;
-  /** Of the view that this replica follows; null: none. */
+  /** The primary of the view that this replica follows; null: there is none. */
   readonly primary: NodeId | null;
-  /** That primary has no running guest and no successor, so nobody will continue an initial sync. */
+  /** The primary has no running guest and no in-sync successor, so no member can continue an initial sync. */
   readonly sourceless?: boolean;
-  /** The guest here is consistent, and runs. */
+  /** The local guest is consistent and running. */
   readonly runs?: boolean;
 }
 
-/** What the driver reports to one session, mostly the result of a step. */
+/** An event that the driver reports to one session, usually the result of a step. */
 export type Answer =
   | { readonly type: 'paused' | 'saved' | 'resumed' | 'taken' | 'applied' | 'loaded' }
-  /** `generation` and `epoch`: as in `accept`. */
+  /** `generation` and `epoch` have the same meaning as in the message `accept`. */
   | {
       readonly type: 'prepared';
       readonly based: boolean;
       readonly generation?: number;
       readonly epoch?: number;
     }
-  /** `beside`: a target stages what comes until all of it is there. */
+  /** `beside`: the target stages incoming pages, and leaves its guest intact until all have arrived. */
   | {
       readonly type: 'opened';
       readonly inbox: Uint8Array;
@@ -209,14 +241,14 @@ export type Answer =
   | { readonly type: 'collected'; readonly pages: number }
   /** `pending`: dirty pages that other sessions have collected meanwhile. */
   | { readonly type: 'round-done'; readonly figures: RoundFigures; readonly pending?: number }
-  /** The last round no longer needs the guest. */
+  /** The final round's pages were copied to a buffer, so the round no longer needs the guest to be paused. */
   | { readonly type: 'copied' }
   | { readonly type: 'differing'; readonly damage: DiskDamage }
   | ({ readonly type: 'progress'; readonly memory?: RoundProgress } & RoundProgress)
-  /** Delivery has stopped behind the vm-sync entry. */
+  /** The delivery of input has stopped after the `vm-sync` entry at `op`. */
   | { readonly type: 'held'; readonly op: Op }
   | { readonly type: 'sent'; readonly bytes: number; readonly covered: number }
-  /** The whole state is at the target, and its vm-sync is committed. */
+  /** The target has received the entire checkpoint, and its `vm-sync` is committed. */
   | { readonly type: 'arrived'; readonly op: Op }
   /** The guest that the target has kept has missed too much input to continue. */
   | { readonly type: 'outrun' }
@@ -238,21 +270,27 @@ export interface SessionRequest {
   readonly type: 'request';
   readonly peer: NodeId;
   readonly cause: Cause | FirstLaneRequest['kind'];
-  /** Of `checked`: `next` of the previous session's damage. Of `mended`: the number of slices. */
+  /**
+   * With `checked`: where the comparison starts, which is `damage.next` of the previous session. With
+   * `mended`: the number of slices.
+   */
   readonly from?: number;
 }
 
 export type SourceEvent = SessionEvent | Timed<SessionRequest | ({ readonly type: 'tick' } & SourceFacts)>;
 export type TargetEvent = SessionEvent | Timed<{ readonly type: 'tick' } & TargetFacts>;
 
-/** The driver carries these out in the same way for every kind. */
+/** Steps that the driver carries out in the same way for every kind of session. */
 export type CommonStep =
   | { readonly type: 'send'; readonly message: SessionMessage }
-  /** Native: the target's memory, as its grants say. */
+  /** Data plane: attach to the target's inbox and memory, using the grants from its `accept`. */
   | { readonly type: 'attach'; readonly inbox: Uint8Array; readonly ram: Uint8Array }
-  /** Native: of the disks, only what has changed since this generation is compared. */
+  /** Data plane: compare only the disk extents that have changed since this generation. */
   | { readonly type: 'limit-disks'; readonly generation: number }
-  /** Native: compare and move pages. Answered by `round-done`. `final`: no guest runs. `from`: where `disks` begin. */
+  /**
+   * Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: both guests are
+   * paused. `from`: the position at which a round over `disks` starts.
+   */
   | {
       readonly type: 'round';
       readonly round: number;
@@ -260,64 +298,81 @@ export type CommonStep =
       readonly final: boolean;
       readonly from: number;
     }
-  /** Log: vm-sync; delivery stops behind it on both sides. Answered by `held`. */
+  /** Log: propose a `vm-sync`. Both sides stop delivering input after that entry. Answered by `held`. */
   | { readonly type: 'propose' }
-  /** Native: nothing of this session is written or read any more, and delivery continues. */
+  /** Data plane: stop all reads and writes of this session, and resume the delivery of input. */
   | { readonly type: 'close' }
   | { readonly type: 'trace'; readonly text: string };
 
-/** Native: an inbox, and what else the kind exposes. `grant`: a target's access to the source's inbox. Answered by `opened`. */
+/**
+ * Data plane: expose an inbox to the peer, and any other memory that this kind of session needs. On a target,
+ * `grant` gives access to the source's inbox. Answered by `opened`.
+ */
 export type OpenStep = { readonly type: 'open'; readonly key: Uint8Array; readonly grant?: Uint8Array };
 
-/** Guest: read its dirty log, pause it, save its device state, resume it. Answered by `collected`, `paused`, `saved`, `resumed`. */
+/**
+ * Guest: read its dirty log, pause it, save its device state, or resume it. Answered by `collected`,
+ * `paused`, `saved` and `resumed` respectively.
+ */
 export type GuestStep = { readonly type: 'collect' | 'pause' | 'save' | 'resume' };
 
 export type ResyncSourceStep =
-  /** `holdsInput`: input waits before the paused target would miss too much of it to keep its guest. */
+  /** `holdsInput`: hold back input before the paused target would miss too much of it to keep its guest. */
   | (OpenStep & { readonly lane: number; readonly holdsInput: boolean; readonly urgent: boolean })
   | GuestStep
-  /** Native: the common point with the peer is this epoch. */
+  /** Data plane: use this epoch as the checkpoint that both sides share. */
   | { readonly type: 'rebase'; readonly epoch: number }
-  /** Native: this slice of the disks is compared as well, changed or not. */
+  /** Data plane: also compare this slice of the disks, whether or not it has changed. */
   | { readonly type: 'add-slice'; readonly slice: number }
-  /** Guest: its vCPUs sleep for so many percent of the time. */
+  /** Guest: make its vCPUs sleep for `percent` of the time. */
   | { readonly type: 'throttle'; readonly percent: number }
-  /** Native: send the state of devices, flows and rings. Answered by `sent`. */
+  /** Data plane: send the state of devices, flows and rings. Answered by `sent`. */
   | { readonly type: 'send-state'; readonly op: Op }
   | { readonly type: 'record'; readonly record: TransferRecord };
 
 export type ResyncTargetStep =
-  /** Guest: pause it, or start an empty one. `continues`: that of an interrupted session is still there. Answered by `prepared`. */
+  /**
+   * Guest: pause it if `keep`, and otherwise start an empty one. `continues`: the partly written guest of an
+   * interrupted initial sync still exists. Answered by `prepared`.
+   */
   | { readonly type: 'prepare'; readonly keep: boolean; readonly continues: boolean; readonly baseOp: Op }
   | (OpenStep & { readonly based: boolean })
-  /** The guest here is inconsistent from now on. */
+  /** The local guest is written in place, and is inconsistent from now on. */
   | { readonly type: 'overwrite' }
-  /** Native: the pages that have arrived take their places. Answered by `applied`. */
+  /** Data plane: move the staged pages into the guest's memory and disks. Answered by `applied`. */
   | { readonly type: 'apply'; readonly op: Op }
-  /** Guest and native: load the state and run. Answered by `loaded`. */
+  /** Guest and data plane: load the checkpoint's state, and run the guest. Answered by `loaded`. */
   | { readonly type: 'load'; readonly op: Op }
-  /** Guest, after an abort: it is unchanged and resumes, or it is inconsistent and is stopped. */
+  /** Guest, after an abort: `restore` resumes an unchanged guest, and `discard` stops an inconsistent one. */
   | { readonly type: 'restore' | 'discard' };
 
 export type VerifyStep =
   | OpenStep
   | GuestStep
-  /** Native: digests of the running guest, and then of what has changed until its pause. Each is answered by `taken`. */
+  /**
+   * Data plane: `look` hashes the memory of the running guest. `take` hashes the pages that were dirtied
+   * between then and the pause. Each is answered by `taken`.
+   */
   | { readonly type: 'look' | 'take' }
-  /** No session has started, so the effect has the number 0. */
+  /** The request is refused. No session has started, so this effect's `session` is 0. */
   | { readonly type: 'refuse'; readonly why: string }
   | { readonly type: 'record'; readonly record: VerifyRecord };
 
 export type LastSyncStep =
-  /** `generation`: on the target, the newest that both have. */
+  /** `generation`: on the target, the newest generation of the disks that both sides have. */
   | (OpenStep & { readonly generation?: number })
-  /** Native: send the disks' history since this generation, and the firmware's variables. */
+  /** Data plane: send the disks' history since this generation, and the firmware's variables. */
   | { readonly type: 'send-history'; readonly generation: number }
-  /** Write the staged pages, and then adopt that history. Answered by `applied` and `loaded`. */
+  /**
+   * `apply` writes the staged pages, and `load` then adopts the source's history. Answered by `applied` and
+   * `loaded`.
+   */
   | { readonly type: 'apply' | 'load' }
-  /** Native: no common point with any peer remains. */
+  /** Data plane: forget the checkpoints that this replica shares with its peers. */
   | { readonly type: 'forget' }
-  /** On the source. `why`: it was aborted; null: the target has the disks. */
+  /**
+   * On the source: the last sync has ended. `why` is the reason for an abort; null: the target is up to date.
+   */
   | { readonly type: 'ended'; readonly why: string | null };
 
 /** A step, with the session that it belongs to. */

@@ -1,11 +1,12 @@
 /**
  * A verification compares the primary's guest with a backup's at one viewstamp, and changes neither.
  *
- *   source: opening -> offering -> syncing (vm-sync is in the log) -> pausing -> taking -> resuming -> comparing
- *   target: opening -> looking  -> waiting (for the vm-sync)       -> pausing -> taking -> resuming -> sending
+ *   source: opening -> offering -> syncing (`vm-sync` proposed) -> pausing -> taking -> resuming -> comparing
+ *   target: opening -> looking  -> waiting (for the `vm-sync`)  -> pausing -> taking -> resuming -> sending
  *
- * Memory is hashed while the guests run, and what they change meanwhile again while they are paused. Both pause behind the
- * same entry, and neither waits for the other before it resumes.
+ * Each side hashes its memory while the guest runs. It then pauses the guest, and hashes the pages that were
+ * dirtied meanwhile again (`taking`). Both sides pause after the same entry, and neither waits for the other
+ * before it resumes.
  */
 import { noGrant } from '../wire/session-mail.js';
 import type { MessageOf } from '../wire/session-mail.js';
@@ -14,7 +15,9 @@ import { sourceNoMore, SourceSession, TargetSession } from './session.js';
 import type { Session } from './session.js';
 import type { Answer, TargetFacts, VerifyFindings, VerifyStep } from './types.js';
 
-/** The pause, which is the same on both sides. It lies between the phases `before` and `after`. */
+/**
+ * Advances the pause, which is the same on both sides. It starts in the phase `before`, and ends in `after`.
+ */
 function stepPause(
   session: Session<string, VerifyStep>,
   answer: Answer,
@@ -80,7 +83,7 @@ export class VerifySource extends SourceSession<'syncing' | 'taking' | 'resuming
     this.emit({ type: 'collect' });
   }
 
-  /** The target accepts when it has hashed its guest. */
+  /** Proposes the `vm-sync` once both sides have hashed their memory. The target accepts only when it has. */
   protected onAccept(): void {
     if (!this.hashed) return;
     this.phase = 'syncing';
