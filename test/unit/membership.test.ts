@@ -117,6 +117,20 @@ void t.test('a membership from a peer brings no paths, and bridges that fit the 
     after({ type: 'add', member: { name: 'h4', witness: false, host } }),
   );
   t.same([nodes[3]?.disks, nodes[3]?.bridges], [[], ['br0']]);
+
+  const stored = parseConfig({
+    ...bridged,
+    nodes: bridged.nodes.map((node) => ({ ...node, storage: '/tank' })),
+  });
+  const storageOf = (witness: boolean) =>
+    withMembership(
+      stored,
+      after({
+        type: 'add',
+        member: { name: 'h4', witness, host: { address: host.address, storage: '/etc' } },
+      }),
+    ).nodes[3]?.storage;
+  t.same([storageOf(false), storageOf(true)], ['/tank', undefined], "a server gets the others' storage");
   t.end();
 });
 

@@ -82,7 +82,14 @@ function nodeOf(config: ClusterConfig, { name, incarnation, witness, host }: Mem
   if (known !== undefined && known.incarnation >= incarnation) return known;
   const { address, fallbacks, port, netns, rdma, ssh } = host;
   const bridges = fitted(config, host['bridges']);
-  return { ...known, name, incarnation, vm: !witness, address, fallbacks, port, netns, rdma, ssh, bridges };
+  const own = known ?? (witness ? {} : usualStorage(config));
+  return { ...own, name, incarnation, vm: !witness, address, fallbacks, port, netns, rdma, ssh, bridges };
+}
+
+/** A new server keeps its disks where the others do. */
+export function usualStorage({ nodes }: ClusterConfig): Pick<NodeConfig, 'storage'> {
+  const storage = nodes.find((node) => node.storage !== undefined)?.storage;
+  return storage === undefined ? {} : { storage };
 }
 
 /** A member that was away may not know yet that the VM's NICs have changed. It learns that next. */

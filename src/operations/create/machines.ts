@@ -11,6 +11,7 @@ import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
 import { pathsProtocol } from '../../paths/pairs.js';
 import type { Output } from '../output.js';
+import { requireReleases } from './releases.js';
 
 /** A node of the configuration. */
 export interface Machine {
@@ -110,11 +111,13 @@ function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: r
  * CLUSTER_EXISTS if it has a part of the cluster already.
  */
 export async function findReplacement(
-  { cluster, nodes }: ClusterConfig,
+  config: ClusterConfig,
   { port, bridges, ssh: sshBefore, address: addressBefore, storage, vm }: NodeConfig,
   host: string,
 ): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks' | 'port'>> {
+  const { cluster, nodes } = config;
   const found = await survey(host);
+  requireReleases(config, { older: [], outdated: knowsPaths(found) ? [] : [found.ssh] });
   // A cluster without any may have members of a release that knows none.
   const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
   const { ssh, survey: there } = found;

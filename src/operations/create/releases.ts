@@ -1,13 +1,15 @@
-/** Refuses a new VM that the release on one of its hosts could not read. */
+/** Refuses a VM that the release on one of its hosts could not read. */
 import type { ClusterConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { qxlBytesOf } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { isUbuntuMachine } from '../../lib/machine-types.js';
-import type { Found } from './machines.js';
+
+/** The hosts with a release before 0.2.0, and those with one before 0.3.0. */
+type Releases = Readonly<Record<'older' | 'outdated', readonly string[]>>;
 
 /** Errors: VERSION_MISMATCH. */
-export function requireReleases(config: ClusterConfig, { older, outdated }: Found): void {
+export function requireReleases(config: ClusterConfig, { older, outdated }: Releases): void {
   const { vm } = config;
   const needs02 = vm.kind === 'qemu' && (vm.domain ?? vm.hardware?.uefiCode) !== undefined;
   if (needs02 && older.length > 0)

@@ -7,7 +7,7 @@ import { nodeSchema } from '../../api/config/cluster-config.js';
 import { nodeNamed, nodePaths, writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { findDaemon, runHostScript } from '../../api/host/lifecycle.js';
-import { membershipProtocol, withMembership } from '../../api/config/membership.js';
+import { membershipProtocol, usualStorage, withMembership } from '../../api/config/membership.js';
 import { parse } from '../../api/schema.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
@@ -83,7 +83,7 @@ function resumed({ nodes, membership }: ClusterConfig, { node, host }: AddParams
   return found;
 }
 
-/** It gets the primary's bridges, storage directory and RDMA port. */
+/** It gets the primary's bridges and RDMA port. */
 async function newNode(
   place: OpenCluster,
   known: ClusterConfig,
@@ -104,13 +104,13 @@ async function newNode(
       'a change of the hardware is pending: reboot the VM, or run falcon set --cancel',
     );
   const name = node ?? freeName(known, host);
-  const common = { name, vm: !witness, rdma: model.rdma, bridges: witness ? [] : model.bridges };
+  const ofServer = witness ? { bridges: [] } : { bridges: model.bridges, ...usualStorage(known) };
+  const common = { name, vm: !witness, rdma: model.rdma, ...ofServer };
   const where =
     host === null
       ? localPlace(known, model, name)
       : await findReplacement(known, { ...model, ...common }, host);
-  const storage = witness ? undefined : model.storage;
-  const made = parse(nodeSchema, { ...common, ...where, ...(storage !== undefined && { storage }) }, 'node');
+  const made = parse(nodeSchema, { ...common, ...where }, 'node');
   if (made.ssh !== null) await requireRelease(made.ssh);
   if (made.ssh !== null && made.vm && known.vm.kind === 'qemu')
     await requireCpu(cpuHostAt(made.ssh), known.vm, primary.cpu ?? null);

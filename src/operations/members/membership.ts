@@ -82,11 +82,13 @@ export function putAside(directory: string, node: string): string | null {
 /** Stops a former member, and keeps its data out of the way. A failure is only reported. */
 export async function retireHost(place: ClusterPlace, node: NodeConfig, output: Output): Promise<void> {
   const { directory, config } = place;
+  const andStorage = node.storage === undefined || !node.vm ? '' : ` and ${node.storage}`;
   try {
     if (node.ssh !== null) {
       const params = { cluster: config.cluster, config };
       const aside = await new SshSession(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
-      if (aside !== null) output.out(`${node.name} is stopped; its data is kept in ${aside} on ${node.ssh}`);
+      if (aside !== null)
+        output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage} on ${node.ssh}`);
       return;
     }
     await stopDaemons(
@@ -96,7 +98,7 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
     );
     if (node.netns !== null) await runHostScript(repositoryRoot, 'remove', directory, node.name);
     const aside = putAside(directory, node.name);
-    if (aside !== null) output.out(`${node.name} is stopped; its data is kept in ${aside}`);
+    if (aside !== null) output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage}`);
   } catch (error) {
     output.say(`${node.name} is excluded, but could not be stopped: ${messageOf(error)}`);
   }
