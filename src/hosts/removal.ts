@@ -36,7 +36,7 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
     rmSync(join(directory, 'secret'), { force: true });
     for (const node of config.nodes)
       if (node.storage !== undefined && existsSync(nodePaths(directory, node.name).directory))
-        removal.removeImages(disksFolder(place, node));
+        removal.removeImages(disksFolder(place, node), `${config.cluster}-${node.name}.`);
     for (const name of readdirSync(directory)) {
       const path = join(directory, name);
       const isNode = config.nodes.some((node) => name.replace(/\.replaced-\d+$/, '') === node.name);
@@ -112,8 +112,12 @@ class Removal {
     }
   }
 
-  /** Of a node's folder on other storage. */
-  removeImages(folder: string): void {
+  /** Of a node's folder on other storage. `earlier`: how the names of its predecessors' folders begin. They stay. */
+  removeImages(folder: string, earlier: string): void {
+    const storage = dirname(folder);
+    const siblings = existsSync(storage) ? readdirSync(storage) : [];
+    for (const name of siblings)
+      if (name.startsWith(earlier) && name !== basename(folder)) this.kept.add(join(storage, name));
     if (lstatSync(folder, { throwIfNoEntry: false })?.isDirectory() !== true) return;
     for (const path of readdirSync(folder).map((name) => join(folder, name))) {
       if (this.images.has(basename(path)) && !this.spared.has(path) && lstatSync(path).isFile()) rmSync(path);
