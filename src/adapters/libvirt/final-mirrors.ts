@@ -18,7 +18,7 @@ import type { Domain } from './virsh.js';
 export class FinalMirrors {
   private readonly domain: Domain;
   private readonly watcher: ChildProcess;
-  private readonly events: string[] = [];
+  private events: string[] = [];
 
   constructor(domain: Domain, uuid: string) {
     this.domain = domain;
@@ -41,14 +41,20 @@ export class FinalMirrors {
       return false;
     });
     await awaitMirrors(this.domain, report);
+    // The guest may have rebooted meanwhile.
+    this.events = this.events.filter((name) => name !== 'SHUTDOWN');
   }
 
   /** Once the domain is off. Errors: MIGRATION_FAILED. */
   async requireExact(): Promise<void> {
     const poweredOff = (): Promise<boolean> => Promise.resolve(this.events.includes('SHUTDOWN'));
     await waitFor('QEMU has ended without a shutdown, so the copy of a disk may be incomplete', poweredOff);
-    const before = this.events.slice(0, this.events.indexOf('SHUTDOWN'));
-    if (before.some((name) => /^BLOCK_JOB_(ERROR|COMPLETED|CANCELLED)$/.test(name)))
+    // QEMU cancels its jobs as it exits.
+    const before = this.events.slice(0, this.events.lastIndexOf('SHUTDOWN'));
+    if (
+      this.events.includes('BLOCK_JOB_ERROR') ||
+      before.some((name) => /^BLOCK_JOB_(COMPLETED|CANCELLED)$/.test(name))
+    )
       throw new FalconError('MIGRATION_FAILED', 'copying a disk failed while the guest shut down');
   }
 
