@@ -1,6 +1,6 @@
 /** The libvirt domain that a VM becomes, on the files of one replica. */
 import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 
 import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
 import {
@@ -76,7 +76,7 @@ export function definitionOf(
   target: Target,
 ): Definition {
   const vm = qemuVmOf(place.config);
-  const files = new DomainFiles(place, target.images);
+  const files = new DomainFiles(place, node, target.images);
   const { links } = files;
   const images = new Map<string, DiskImage>();
   for (const { path, name } of diskPlaces(place, node).filter((disk) => !isTpm(disk)))
@@ -197,6 +197,12 @@ function removeFlash(xml: DomainXml): Element {
   return os;
 }
 
+/** The domain should outlast Falcon's package. A running guest brings its own firmware along. */
+function systemsCopyOf(code: string): string {
+  const path = join('/usr/share/OVMF', basename(code));
+  return existsSync(path) ? path : code;
+}
+
 /** `named`: the loader that the domain had. */
 function setFlash(
   xml: DomainXml,
@@ -208,7 +214,7 @@ function setFlash(
   const variables = nodePaths(place.directory, node.name).uefi;
   const code =
     hardware?.uefiCode === undefined
-      ? uefiCodeFor(variables)
+      ? systemsCopyOf(uefiCodeFor(variables))
       : join(mediaDirectory(place.directory), hardware.uefiCode);
   // The package's file gets its updates, so it is preferred if it is the same.
   const isPackaged = /^\/usr\/share\/OVMF\/[\w.]+\.fd$/.test(named) && existsSync(named);

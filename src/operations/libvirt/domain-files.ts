@@ -1,8 +1,10 @@
-/** The files of a replica that its domain will use. Those inside the cluster's directory get second names; the user's own stay where they are. */
+/** The files of a replica that its domain will use. Those that Falcon has made, and will remove, get second names; the user's own stay where they are. */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { DiskImage } from '../../adapters/libvirt/domain-xml.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { disksFolder } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { Release } from './handover.js';
 
@@ -11,19 +13,28 @@ export class DomainFiles {
   /** All that the domain may name. */
   readonly paths: string[] = [];
   private readonly place: ClusterPlace;
+  private readonly node: NodeConfig;
   private readonly images: string;
 
-  constructor(place: ClusterPlace, images: string) {
+  constructor(place: ClusterPlace, node: NodeConfig, images: string) {
     this.place = place;
+    this.node = node;
     this.images = images;
   }
 
   reach(from: string, name: string, access: { readonly isPublic?: true } = {}): DiskImage {
     const isDevice = statSync(from).isBlockDevice();
-    const isInside = from.startsWith(`${this.place.directory}/`);
-    const path = isInside ? join(this.images, `${this.place.config.cluster}-${name}`) : from;
-    if (isInside && !this.paths.includes(path)) this.links.push({ from, to: path, ...access });
+    const folder = this.linkFolderOf(from);
+    const path = folder === null ? from : join(folder, `${this.place.config.cluster}-${name}`);
+    if (folder !== null && !this.paths.includes(path)) this.links.push({ from, to: path, ...access });
     this.paths.push(path);
     return { path, isDevice };
+  }
+
+  /** A hard link must be on its file's own file system. null: the file is the user's. */
+  private linkFolderOf(file: string): string | null {
+    const { place, node } = this;
+    if (node.storage !== undefined && file.startsWith(`${disksFolder(place, node)}/`)) return node.storage;
+    return file.startsWith(`${place.directory}/`) ? this.images : null;
   }
 }

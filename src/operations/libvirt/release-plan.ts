@@ -1,7 +1,8 @@
 /** What `falcon unprotect` will define, and what prevents that. Nothing here changes anything. */
 import { randomUUID } from 'node:crypto';
-import { existsSync, statSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { constants, existsSync, statSync } from 'node:fs';
+import type { Stats } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
 
 import { bridgesHere } from '../../adapters/host/bridge.js';
 import { childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
@@ -18,11 +19,12 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { devicesOf, isNic } from '../../lib/domain.js';
 import type { Settings } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
-import { falconCommand } from '../../lib/shell.js';
+import { repositoryRoot } from '../../lib/root.js';
+import { falconCommand, quoted } from '../../lib/shell.js';
 import { definitionOf, storedDefinition } from './definition.js';
 import { machineOf } from './domain-machine.js';
-import { byReboot } from './findings.js';
-import type { Obstacle } from './findings.js';
+import { byReboot } from '../create/findings.js';
+import type { Obstacle } from '../create/findings.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
 import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
@@ -105,14 +107,7 @@ export async function planRelease(
     },
     ...(target.original !== null && isAltered && { original: { xml: target.original, path: savedPath } }),
   };
-  const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
-  // On an overlay, a file has another device number than its directory.
-  const apart = links.find(({ from }) => device(dirname(from)) !== device(images));
-  if (apart !== undefined)
-    obstacles.push({
-      what: `${images} is missing, or not on the file system of ${apart.from}`,
-      remedy: "name a directory there that libvirt's QEMU may enter with --images",
-    });
+  obstacles.push(...linkObstacles(links, images));
   const configured = choices.bridges.length > 0 ? [] : node.bridges;
   const changed = changedPart({ stored, reshaped, placeholder, bridges: configured });
   // A random UUID differs in the next run.
@@ -128,10 +123,41 @@ export async function planRelease(
   return obstacles.length > 0 ? plan : askLibvirt(libvirt, plan, place.config, { ...choices, images });
 }
 
-function warningsOf({ original }: Release, dropped: readonly string[], { domain }: QemuVmConfig): string[] {
+function linkObstacles(links: Release['links'], images: string): Obstacle[] {
+  const status = (path: string): Stats | undefined => statSync(path, { throwIfNoEntry: false });
+  // On an overlay, a file has another device number than its directory.
+  const apart = links.find(({ from, to }) => status(dirname(from))?.dev !== status(dirname(to))?.dev);
+  if (apart !== undefined)
+    return [
+      {
+        what: `${dirname(apart.to)} is missing, or not on the file system of ${apart.from}`,
+        remedy: "name a directory there that libvirt's QEMU may enter with --images",
+      },
+    ];
+  // The trial start covers only `images`.
+  const storage = links.map(({ to }) => dirname(to)).find((folder) => folder !== resolve(images));
+  const closed =
+    storage === undefined
+      ? undefined
+      : withParents(storage).find((one) => (status(one)!.mode & constants.S_IXOTH) === 0);
+  if (closed === undefined) return [];
+  return [{ what: `libvirt's QEMU may not enter ${closed}`, remedy: `chmod o+x ${quoted(closed)}` }];
+}
+
+function withParents(folder: string): string[] {
+  return folder === dirname(folder) ? [folder] : [folder, ...withParents(dirname(folder))];
+}
+
+function warningsOf(
+  { original, xml }: Release,
+  dropped: readonly string[],
+  { domain }: QemuVmConfig,
+): string[] {
   const warnings: string[] = [];
   if (dropped.length > 0)
     warnings.push(`these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`);
+  if (xml.includes(`${repositoryRoot}/`))
+    warnings.push(`the domain uses files in ${repositoryRoot}: copy them before you remove Falcon`);
   if (original !== undefined)
     warnings.push(
       `the domain's earlier definition may have other hardware or networks, so it is kept in ${original.path}`,

@@ -1,6 +1,6 @@
 /** A guest finds the hardware that it had under libvirt on every path, and its drivers work through checkpoints and a failover. */
 import { spawn } from 'node:child_process';
-import { chmodSync, existsSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
@@ -196,11 +196,16 @@ void t.test('QXL moves live, and --reboot mirrors a network disk', { skip, timeo
     <graphics type='spice'><listen type='none'/></graphics><video><model type='qxl'/></video></devices>`);
   const original = await rig.inventory();
   await rig.shell('echo last words | dd of=/dev/vda bs=512 seek=1000 conv=sync,fsync');
-  await rig.protect('--reboot');
+  const storage = join(rig.host.images, 'tank');
+  mkdirSync(storage, { mode: 0o700 });
+  await rig.protect('--reboot', '--storage', storage);
   await rig.awaitBoot();
   t.equal(await rig.shell('dd if=/dev/vda bs=512 skip=1000 count=1 status=none | head -c 10'), 'last words');
   t.equal(await rig.shell('tail -c 20 /dev/vda | grep -c remote'), '1');
+  await t.rejects(rig.unprotect(), /may not enter \S+tank/);
+  chmodSync(storage, 0o711);
   await rig.unprotect();
+  t.match(readdirSync(storage), { length: 1, 0: /disk0\.raw$/ }, 'the domain keeps its disk');
 
   t.match(await rig.protect('--check'), /QXL/, 'the check names its cost');
   t.same(await protectUnderLoad(t, rig, 'fb0 ping1 vda'), original);
