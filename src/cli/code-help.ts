@@ -1,19 +1,18 @@
 /** `falcon help CODE`: the cause and the remedy of an error or readiness code. */
 import { posix } from 'node:path';
 
-import { unreadyTexts } from '../health/faults.js';
-import type { UnreadyCode } from '../health/faults.js';
 import { errorTable, exitCodeTable, isErrorCode } from '../lib/errors.js';
 import { remedies } from '../lib/remedies.js';
-import { readinessRemedies } from '../operations/check/readiness-findings.js';
+import { explainReadiness } from '../operations/check/readiness-findings.js';
 import { sentence, wrapped } from './help.js';
 
 /** null: there is no such code. */
 export function codeHelp(given: string): string | null {
   const code = given.toUpperCase().replace(/:$/, '');
-  if (Object.hasOwn(unreadyTexts, code)) {
-    const cause = `A running member does not count for protection: ${unreadyTexts[code as UnreadyCode]}`;
-    return lines(code, { Cause: cause, Remedy: readinessRemedies[code as UnreadyCode] });
+  const unready = explainReadiness(code);
+  if (unready !== null) {
+    const cause = `A running member does not count for protection: ${unready.cause}`;
+    return lines(code, { Cause: cause, Remedy: unready.remedy });
   }
   if (!isErrorCode(code)) return null;
   const { text, exit } = errorTable[code];

@@ -3,6 +3,7 @@
 import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { repositoryRoot } from '../lib/root.js';
+import { falconCommand } from '../lib/shell.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { helpRequested, parseCommandLine } from './command.js';
 import { commandNames, loadCommand, loadGroups } from './commands.js';
@@ -75,7 +76,8 @@ try {
   const { code, exit } = asFalconError(error);
   output.say(formatError(error));
   // Scripts and other hosts take the last line for the error.
-  if (process.stderr.isTTY && code !== 'USAGE') output.say(`For the remedy, run: falcon help ${code}`);
+  if (process.stderr.isTTY && code !== 'USAGE')
+    output.say(`For the remedy, run: ${falconCommand('help', code)}`);
   process.exitCode = exit;
 } finally {
   output.meter?.(null);

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { aliasOf, DomainXml, portOf } from '../../src/adapters/libvirt/domain-xml.js';
 import { bridgePort } from '../../src/api/fields.js';
-import { Findings } from '../../src/operations/libvirt/findings.js';
+import { Findings } from '../../src/operations/create/findings.js';
 import { fitDomain } from '../../src/operations/libvirt/fit-domain.js';
 import { noteHostSettings } from '../../src/operations/libvirt/host-settings.js';
 import { compareDefinitions } from '../../src/operations/libvirt/inspect-storage.js';
@@ -130,7 +130,7 @@ void t.test('a VLAN goes into the XML and back', async (t) => {
   xml.setBridge(nic, bridgePort.parse('br0:20:trunk=10+30-31'));
   t.match(
     xml.toString(),
-    /trunk='yes'><tag id='20' nativeMode='untagged'.><tag id='10'.><tag id='30'.><tag id='31'/,
+    /trunk="yes"><tag id="20" nativeMode="untagged".><tag id="10".><tag id="30".><tag id="31"/,
   );
   for (const port of [
     'br0:0',

@@ -6,6 +6,7 @@ import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { formatBytes } from '../../lib/units.js';
 import { confinementChecks, nodeJs } from './platform-findings.js';
+import type { Judged } from './platform-findings.js';
 
 export interface Finding {
   readonly what: string;
@@ -15,8 +16,6 @@ export interface Finding {
   /** Empty: there is nothing to do. */
   readonly remedy: string;
 }
-
-export type Judged = readonly [state: Finding['state'], found: string, remedy?: string];
 
 const notNeeded: Judged = ['good', 'not needed on a witness'];
 

@@ -2,7 +2,8 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { isTpm } from '../../lib/disks.js';
-import type { Judged } from './host-findings.js';
+
+export type Judged = readonly [state: 'good' | 'warning' | 'bad', found: string, remedy?: string];
 
 const firstPort = 7400;
 

@@ -1,6 +1,7 @@
 /** The findings of `falcon doctor` on running members that the primary does not count on. */
 import { verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
+import { unreadyTexts } from '../../health/faults.js';
 import type { UnreadyCode } from '../../health/faults.js';
 import type { Finding } from './host-findings.js';
 import { primaryOf } from '../replicas.js';
@@ -29,4 +30,10 @@ export function readinessFindings(rows: readonly StatusRow[]): Finding[] {
     const found = `${node} is not ready: ${reason.detail}`;
     return [{ what: 'readiness', state: 'warning', found, remedy: readinessRemedies[reason.code] }];
   });
+}
+
+/** null: it is no readiness code. */
+export function explainReadiness(code: string): { readonly cause: string; readonly remedy: string } | null {
+  if (!Object.hasOwn(unreadyTexts, code)) return null;
+  return { cause: unreadyTexts[code as UnreadyCode], remedy: readinessRemedies[code as UnreadyCode] };
 }

@@ -4,7 +4,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { Differences } from '../../import/differences.js';
 import { isTpm } from '../../lib/disks.js';
 import { oneLine } from '../../lib/one-line.js';
-import { Findings, refuseObstacles } from '../libvirt/findings.js';
+import { Findings, refuseObstacles } from './findings.js';
 import type { Output } from '../output.js';
 
 export interface Review {

@@ -11,7 +11,7 @@ import { bounds } from '../../lib/bounds.js';
 import { machineTypePattern, ownMachineType } from '../../lib/machine-types.js';
 import { quoted } from '../../lib/shell.js';
 import { randomMac } from '../create/import-devices.js';
-import type { Findings } from './findings.js';
+import type { Findings } from '../create/findings.js';
 
 const always = (): boolean => true;
 const has = (element: Element, name: string, values: RegExp): boolean =>

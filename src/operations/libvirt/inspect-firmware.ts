@@ -6,7 +6,7 @@ import type { CommandLine } from '../../import/libvirt-command-line.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { asFalconError } from '../../lib/errors.js';
 import { libvirtTpmFile, tpmDiskOf } from '../../lib/tpm-state.js';
-import type { Findings } from './findings.js';
+import type { Findings } from '../create/findings.js';
 
 /** Paths that this process can open. null: the VM gets the default. */
 export interface DomainFlash extends Pick<SourceVm, 'uefiCode' | 'secureBoot'> {

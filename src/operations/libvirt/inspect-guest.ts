@@ -14,8 +14,8 @@ import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
 import { machineOf } from './domain-machine.js';
-import { byReboot } from './findings.js';
-import type { Findings } from './findings.js';
+import { byReboot } from '../create/findings.js';
+import type { Findings } from '../create/findings.js';
 import type { Hosts } from './inspect-hosts.js';
 
 interface Processor {

@@ -13,7 +13,7 @@ import { readTrimmed } from '../../lib/optional-file.js';
 import type { ClusterSpec } from '../create/create.js';
 import { findMachines } from '../create/machines.js';
 import type { Output } from '../output.js';
-import type { Obstacle } from './findings.js';
+import type { Obstacle } from '../create/findings.js';
 import { nameOf } from './fit-domain.js';
 
 export interface Hosts {

@@ -20,8 +20,8 @@ import type { DiskFile } from '../../import/source-vm.js';
 import { mebibyte } from '../../lib/disks.js';
 import { imageFormats } from '../../lib/file-kinds.js';
 import { quoted } from '../../lib/shell.js';
-import { byReboot } from './findings.js';
-import type { Findings } from './findings.js';
+import { byReboot } from '../create/findings.js';
+import type { Findings } from '../create/findings.js';
 import { nameOf } from './fit-domain.js';
 
 export interface PlannedDisk {

@@ -34,7 +34,7 @@ import { waitForProtection } from '../lifecycle/protection.js';
 import { startCluster } from '../lifecycle/start.js';
 import type { Output } from '../output.js';
 import { estimateCost } from './cost.js';
-import { Findings, refuseObstacles } from './findings.js';
+import { Findings, refuseObstacles } from '../create/findings.js';
 import { lockDomain, readHandover, removeHandover, writeHandover } from './handover.js';
 import { moveIn, takeBack } from './move-in.js';
 import { describePlan, planProtection } from './plan.js';

@@ -47,7 +47,7 @@ import { openWhereItIs } from '../moved.js';
 import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
-import { refuseObstacles } from './findings.js';
+import { refuseObstacles } from '../create/findings.js';
 import {
   approveRelease,
   lockDomain,

@@ -1,4 +1,4 @@
-/** What `falcon protect` finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
+/** What `falcon protect` or an import finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
 import { Differences } from '../../import/differences.js';
 import { FalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
