@@ -10,7 +10,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     'falcon import shop shop.qcow2 --memory 2G --address 192.0.2.10/24',
     'falcon import shop --proxmox 100 --storage /tank/falcon --check',
   ],
-  init: ['falcon init demo --host root@h1 --host root@h2 --host root@h3 --address 192.0.2.10/24'],
+  init: ['falcon init demo'],
   list: ['falcon list'],
   destroy: ['falcon destroy shop'],
   up: ['falcon up shop', 'falcon up shop --node h2'],

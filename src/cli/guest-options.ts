@@ -16,7 +16,7 @@ export const guestOptions = {
   firmware: { type: 'string', choices: firmwares, help: 'its firmware [bios; uefi if the disk needs it]' },
   machine: { type: 'string', choices: chipsets, help: 'its chipset [i440fx]' },
   'secure-boot': { type: 'boolean', help: "Secure Boot with Microsoft's keys; implies uefi and q35" },
-  tpm: { type: 'boolean', help: 'a TPM 2.0; the hosts need the package swtpm' },
+  tpm: { type: 'boolean', help: 'a TPM 2.0' },
   'disk-bus': { type: 'string', choices: diskBuses, help: 'the bus of all its disks [virtio-blk]' },
   'nic-model': { type: 'string', choices: nicModels, help: 'the model of all its NICs [virtio-net]' },
   address: {

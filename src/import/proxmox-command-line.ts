@@ -20,7 +20,12 @@ export function readShowcmd(text: string): CommandLine {
     name: id === undefined ? `the device ${driver}` : `the device ${id} (${driver})`,
     settings: {},
   });
-  const line = readOptions(options, originOf, { machine: 'the machine', cpu: 'the CPU', hyperv: 'the CPU' });
+  const line = readOptions(options, originOf, {
+    machine: 'the machine',
+    cpu: 'the CPU',
+    hyperv: 'the CPU',
+    globals: "QEMU's option -global",
+  });
   if (line.machineType === '') refuse('the output of qm showcmd has no -machine');
   return line;
 }

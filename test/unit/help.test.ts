@@ -33,7 +33,7 @@ void t.test('every example is accepted by its command', async (t) => {
 void t.test('every code has a cause and a remedy', async (t) => {
   const codes = [...Object.keys(errorTable), ...Object.keys(unreadyTexts)];
   const isAnswered = (code: string): boolean =>
-    /^\w+\n\nCause: +\S{2}[^]*\nRemedy: \S{1}/.test(codeHelp(code) ?? '');
+    /^\w+\n\nCause: +\S.{5}[^]*\nRemedy: \S.{5}/.test(codeHelp(code) ?? '');
   t.same(
     codes.filter((code) => !isAnswered(code)),
     [],

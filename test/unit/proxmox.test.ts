@@ -96,12 +96,15 @@ void t.test('qm showcmd decides, and all that is unknown in it is reported', asy
     virtio0: { addr: '0xa', drive: 'disk0', bootindex: 100 },
   });
   t.same(machine.devices.flatMap(deviceObjections), []);
-  t.match(notes, {
-    length: 3,
-    0: /^dropped: gadget.shiny/,
-    1: /^dropped: .*g0/,
-    2: /^dropped: .*frobnicate/,
-  });
+  t.match(
+    notes.filter((note) => note.startsWith('dropped')),
+    {
+      length: 3,
+      0: /^dropped: gadget.shiny/,
+      1: /^dropped: .*g0/,
+      2: /^dropped: .*frobnicate/,
+    },
+  );
   t.throws(() => readShowcmd('no such VM'), { code: 'IMAGE_UNUSABLE' });
 });
 

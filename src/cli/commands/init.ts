@@ -22,7 +22,7 @@ export const init: Command = {
     'per node. The hosts are network namespaces of this machine, or with --hosts local just processes.\n\n' +
     'With --host for each, replicas run on separate machines, which have Falcon installed and are reached by ssh. Each\n' +
     'gets its part at once:\n' +
-    '  falcon init DIR --host root@h1 --host root@h2 --host root@h3 --bridge br0 --address 192.168.1.50/24',
+    '  falcon init DIR --host root@h1 --host root@h2 --host root@h3 --bridge br0 --address 192.0.2.10/24',
   creates: true,
   options: {
     ...clusterOptions,
