@@ -53,6 +53,7 @@ void t.test("QXL and Ubuntu's machine types stay", async (t) => {
   const qxl = (kiB: number): string =>
     `<video><model type='qxl' ram='${kiB}' vram='65536' vgamem='16384'/></video>`;
   fitDomain(domain(qxl(65_536), '', 'pc-q35-jammy'), ['pc-q35-jammy'], findings);
+  noteHostSettings(domain(qxl(65_536)), [], findings.differences);
   t.same(linesOf(findings), []);
   t.match(fitted(domain(qxl(1 << 20)), false), [/qxl.* is not supported/]);
   t.match(fitted(domain('', '', 'pc-q35-jammy-hpb'), false), [/jammy-hpb.* is not supported/]);

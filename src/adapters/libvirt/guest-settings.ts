@@ -85,7 +85,7 @@ const devices: Record<string, Rule> = {
       ...each('image jpeg zlib playback streaming mouse clipboard filetransfer', plain),
     },
   },
-  video: device({}, { model: { attributes: each('type vram heads primary', word) } }),
+  video: device({}, { model: { attributes: each('type ram vram vgamem heads primary', word) } }),
   sound: device({ model: word }, each('codec audio', plain)),
   audio: { attributes: { id: word, type: /^(none|spice)$/ } },
   watchdog: device({ model: word, action: /^(reset|shutdown|poweroff|pause|none|inject-nmi)$/ }),

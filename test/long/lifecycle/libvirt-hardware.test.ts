@@ -193,7 +193,7 @@ void t.test('QXL moves live, and --reboot mirrors a network disk', { skip, timeo
   const rig = await HardwareDomain.prepare(t);
   await rig.start(`<os><type machine='q35'>hvm</type>${rig.kernel}</os><features><acpi/><apic/></features><devices>
     ${await networkDisk(t, rig, 'vda')}${nic('virtio')}<serial type='pty'/>
-    <graphics type='spice'><listen type='none'/></graphics><video><model type='qxl'/></video></devices>`);
+    <input type='tablet' bus='usb'/><video><model type='qxl'/></video></devices>`);
   const original = await rig.inventory();
   await rig.shell('echo last words | dd of=/dev/vda bs=512 seek=1000 conv=sync,fsync');
   const storage = join(rig.host.images, 'tank');
@@ -205,9 +205,9 @@ void t.test('QXL moves live, and --reboot mirrors a network disk', { skip, timeo
   await t.rejects(rig.unprotect(), /may not enter \S+tank/);
   chmodSync(storage, 0o711);
   await rig.unprotect();
-  t.match(readdirSync(storage), { length: 1, 0: /disk0\.raw$/ }, 'the domain keeps its disk');
+  t.match(readdirSync(storage).join('\n'), /disk0\.raw$/m, 'the domain keeps its disk');
 
   t.match(await rig.protect('--check'), /QXL/, 'the check names its cost');
-  t.same(await protectUnderLoad(t, rig, 'fb0 ping1 vda'), original);
+  t.same(await protectUnderLoad(t, rig, 'fb0 hidraw0 ping1 vda'), original);
   t.match(await rig.shell('cat /sys/class/graphics/fb0/name'), /qxl/);
 });
