@@ -41,11 +41,13 @@ struct LogSizes {
 class Pair {
  public:
   explicit Pair(size_t ring_bytes, size_t members = 3, bool guests = false, bool force = true,
-                const SimOptions& sim = {.lazy_completions = true}, const LogSizes& log = {})
+                const SimOptions& sim = {.lazy_completions = true}, const LogSizes& log = {},
+                bool holds_output = false)
       : network(sim) {
     for (PeerId i = 0; i < 2; ++i) {
       PlaneOptions options;
       options.force = force;
+      options.flows.synchronised = options.flows.compared = holds_output;
       options.self = i;
       options.members = members;
       options.log_bytes = 1 << 20;

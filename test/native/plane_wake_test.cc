@@ -14,7 +14,8 @@ constexpr size_t kRing = 8 << 10;
 
 // A primary and a backup with running guests. The test takes the place of their QEMUs.
 struct Cluster : Pair {
-  explicit Cluster(bool force = true) : Pair(kRing, 3, true, force) {
+  explicit Cluster(bool force = true, bool holds_output = false)
+      : Pair(kRing, 3, true, force, {.lazy_completions = true}, {}, holds_output) {
     CHECK(Lead());
     for (PeerId i = 0; i < 2; ++i) {
       member[i].plane->SetGuest(GuestMode::kRunning, 0);
@@ -102,7 +103,7 @@ TEST(a_backup_acknowledges_before_its_fsync_only_to_free_the_ring) {
 
 TEST(an_active_backup_reports_single_input_with_its_response_or_at_a_deadline) {
   for (const bool responds : {true, false}) {
-    Cluster cluster;
+    Cluster cluster(true, true);
     Member& backup = cluster.member[1];
     cluster.primary.ReleaseOutput(1, {1, false, {{1, 0, 0}}});
     cluster.clock.now += 20 * kMillisecond;  // the next heartbeat says that the log is deferred
@@ -113,7 +114,7 @@ TEST(an_active_backup_reports_single_input_with_its_response_or_at_a_deadline) {
     cluster.Poll(1);
     cluster.Poll(1);
     REQUIRE(backup.plane->last_op() == cluster.primary.last_op());
-    CHECK(cluster.network.Pending(1, 0) == 0);
+    const size_t writes = cluster.network.Pending(1, 0);
     const Nanoseconds deadline = backup.plane->NextDeadline(cluster.clock.now);
     CHECK(deadline <= cluster.clock.now + kMillisecond);
     RingProducer guest;
@@ -124,7 +125,10 @@ TEST(an_active_backup_reports_single_input_with_its_response_or_at_a_deadline) {
       cluster.clock.now += kMillisecond;
     }
     cluster.Poll(1);
-    CHECK(cluster.network.Pending(1, 0) == 1);
+    CHECK(cluster.network.Pending(1, 0) == writes + 1);
+    cluster.clock.now += kMillisecond;
+    cluster.Poll(1);
+    CHECK(cluster.network.Pending(1, 0) == writes + 1);
   }
 }
 
