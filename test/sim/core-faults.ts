@@ -198,7 +198,7 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: 'an overdue checkpoint is no fault',
     module: 'readiness',
-    right: 'this.owed.ms >= this.options.checkpointMs',
+    right: 'this.pendingCheckpoint.ms >= this.options.checkpointMs',
     wrong: 'false',
     episode: { evidence: 'checkpoints hang' },
     world: passive,
