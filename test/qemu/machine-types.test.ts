@@ -1,30 +1,37 @@
 /** Ubuntu's machine types are those of QEMU under other names. */
 import { execFileSync } from 'node:child_process';
+import { closeSync, openSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import t from 'tap';
 
 import { isNewer, machineVersionOf, ubuntuMachines } from '../../src/lib/machine-types.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, qemuBinary } from './lab.js';
 
 t.setTimeout(300_000);
 
+const output = join(temporaryDirectory(t), 'output');
+
+/** Through a file, because the monitor drops at its exit what a pipe has not taken. */
 function qemu(words: string, input = ''): string {
   const share = join(dirname(qemuBinary()), 'share');
-  return execFileSync(qemuBinary(), ['-L', share, ...words.split(' ')], {
-    input,
-    encoding: 'utf8',
-    stdio: 'pipe',
-  });
+  const fd = openSync(output, 'w');
+  try {
+    execFileSync(qemuBinary(), ['-L', share, ...words.split(' ')], { input, stdio: ['pipe', fd, 'pipe'] });
+  } finally {
+    closeSync(fd);
+  }
+  return readFileSync(output, 'utf8');
 }
 
-/** The devices with their properties, and the memory map. */
+/** The devices with their properties, and the memory map. QEMU prints its address spaces in any order. */
 function hardwareOf(type: string): string {
   const devices = '-device virtio-net-pci,romfile= -device virtio-balloon-pci -device VGA';
-  return qemu(
-    `-M ${type} -S -nodefaults -display none -monitor stdio ${devices}`,
-    'info qtree\ninfo mtree\nquit\n',
-  );
+  const ask = (what: string): string =>
+    qemu(`-M ${type} -S -nodefaults -display none -monitor stdio ${devices}`, `info ${what}\nquit\n`);
+  const regions = ask('mtree').match(/^ +[0-9a-f]{16}-.*/gm)!;
+  return [ask('qtree'), ...regions.sort()].join('\n');
 }
 
 void t.test('each has the hardware of the type that it stands for', { skip: cannotRun() }, async (t) => {
