@@ -136,7 +136,12 @@ void DeliversOrSaysSo(const char* what, Order order) {
 TEST(packets_are_lost) { DeliversOrSaysSo("loss 3%", Order::kKept); }
 TEST(packets_are_lost_and_late) { DeliversOrSaysSo("loss 1% delay 2ms", Order::kKept); }
 TEST(packets_come_twice) { DeliversOrSaysSo("delay 500us duplicate 5%", Order::kKept); }
-TEST(packets_are_damaged) { DeliversOrSaysSo("corrupt 2%", Order::kKept); }
+TEST(packets_are_damaged) {
+  DeliversOrSaysSo("corrupt 2%", Order::kKept);
+  // Damaged source addresses stay in the bridge's table and in the neighbour tables. One flipped
+  // bit turns h1's MAC address into h3's, and the following cases would not reach h3.
+  CHECK(Shell("ip link set br0 type bridge fdb_flush && ip neigh flush all"));
+}
 TEST(packets_overtake_each_other) { DeliversOrSaysSo("delay 2ms 1ms", Order::kLost); }
 TEST(some_packets_overtake_others) { DeliversOrSaysSo("delay 1ms reorder 99%", Order::kLost); }
 
