@@ -108,8 +108,7 @@ export class LocalHost implements Host {
       await this.launch();
       return true;
     }
-    checkStorage(this.place, this.node);
-    this.unit.allowStorage(makeStorageFolder(this.place, this.node));
+    this.unit.allowStorage(prepareStorage(this.place, this.node));
     this.unit.start();
     await this.untilItAnswers(this.unit);
     return true;
@@ -122,8 +121,7 @@ export class LocalHost implements Host {
       await stopKeepingGuests(this.place, [this.node], this.say);
       return this.launch();
     }
-    checkStorage(this.place, this.node);
-    this.unit.allowStorage(makeStorageFolder(this.place, this.node));
+    this.unit.allowStorage(prepareStorage(this.place, this.node));
     this.unit.restart();
     await this.untilItAnswers(this.unit);
   }
@@ -272,16 +270,16 @@ export function backupSource(place: ClusterPlace, node: string): ArchiveSource {
   return { directory, qmpSocket, disks, user: guestUser(`${place.config.cluster}/${node}`) };
 }
 
-/** Errors: DISK_FAILED. */
-function checkStorage(place: ClusterPlace, node: NodeConfig): void {
+/** Returns the node's folder on `nodes[].storage`, or null if it has none. Errors: DISK_FAILED, NOT_PRIVATE. */
+function prepareStorage(place: ClusterPlace, node: NodeConfig): string | null {
   requireStorage(nodePaths(place.directory, node.name).directory, diskPlaces(place, node));
+  return makeStorageFolder(place, node);
 }
 
 /** What a replica needs on its host before it starts. Errors: START_REFUSED, DISK_FAILED, ALREADY_RUNNING, CLUSTER_ELSEWHERE, TAP_OPEN, and STOP_FAILED if what an unclean end has left cannot be removed. */
 export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
   new Permit(place, node).check();
-  checkStorage(place, node);
-  makeStorageFolder(place, node);
+  prepareStorage(place, node);
   await refuseSecondStart(place, [node]);
   await stopKeepingGuests(place, [node], say);
   joinBridges(tapsOf(place.config, node));

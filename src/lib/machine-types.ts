@@ -39,11 +39,11 @@ export function machineVersionOf(type: string): string | null {
   return isUbuntuMachine(type) ? ubuntuMachines[version]![chipset === 'q35' ? 1 : 0] : version;
 }
 
-/** Compares the major and minor numbers of two versions. */
+/** Compares the major and minor numbers of two versions, such as 7.2 and 6.1.0-18-amd64. */
 export function isNewer(version: string, than: string): boolean {
   const [[major = 0, minor = 0], [otherMajor = 0, otherMinor = 0]] = [
-    version.split('.').map(Number),
-    than.split('.').map(Number),
+    version.split(/[.-]/).map(Number),
+    than.split(/[.-]/).map(Number),
   ];
   return major === otherMajor ? minor > otherMinor : major > otherMajor;
 }

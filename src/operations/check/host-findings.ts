@@ -4,6 +4,7 @@ import { logBytesOf } from '../../api/config/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
+import { isNewer } from '../../lib/machine-types.js';
 import { formatBytes } from '../../lib/units.js';
 import { confinementChecks, nodeJs } from './platform-findings.js';
 import type { Judged } from './platform-findings.js';
@@ -33,7 +34,7 @@ export function findingsOf(
 ): Finding[] {
   const isWitness = node?.vm === false;
   const checks: Readonly<Record<string, Judged>> = {
-    kernel: isOlder(facts.kernel, kernelLeast)
+    kernel: isNewer(kernelLeast, facts.kernel)
       ? ['warning', `Linux ${facts.kernel}`, `Falcon is tested with ${kernelLeast} and newer`]
       : ['good', `Linux ${facts.kernel}`],
     Node: nodeJs(facts),
@@ -67,12 +68,6 @@ export function findingsOf(
     found,
     remedy,
   }));
-}
-
-/** Whether a version, as in 6.1.0-18-amd64, is older than another. */
-function isOlder(version: string, than: string): boolean {
-  const [a = [], b = []] = [version, than].map((one) => one.split(/[.-]/).slice(0, 2).map(Number));
-  return (a[0] ?? 0) < (b[0] ?? 0) || (a[0] === b[0] && (a[1] ?? 0) < (b[1] ?? 0));
 }
 
 /** All hosts run the VM in the same way. */
