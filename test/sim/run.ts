@@ -188,6 +188,12 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
     heal(world, checkers, nemesis);
     const views = await awaitService(world, checkers, random, request);
     await awaitCopies(world, checkers);
+    const outrun = new Random(seed + 14_000_003);
+    if (world.options.shortLogs && outrun.chance(0.5) && (await outrunBackup(world, checkers, outrun))) {
+      heal(world, checkers, nemesis);
+      await awaitService(world, checkers, outrun, request + 1);
+      await awaitCopies(world, checkers);
+    }
     checkers.checkLogs();
     const { commits, outputs, copies, compared } = checkers;
     const { flips, rebases, restored } = world;
@@ -233,6 +239,22 @@ async function lateBackups(world: World, checkers: Checkers, random: Random): Pr
     if (random.chance(0.05)) world.break(primary.id, backup.id, true);
   }
   for (const node of world.nodes) node.paused = false;
+}
+
+/**
+ * Kills a backup, and sends more input than a short log retains. Random faults seldom last that long.
+ * Returns false if there is no primary.
+ */
+async function outrunBackup(world: World, checkers: Checkers, random: Random): Promise<boolean> {
+  const primary = world.nodes.find(({ seen }) => seen.gateOpen);
+  if (primary === undefined) return false;
+  world.kill(random.pick(world.nodes.filter((node) => node !== primary)), false);
+  for (let i = 0; i < 400 * stepsPerMs; i++) {
+    await world.step();
+    checkers.check();
+    if (random.chance(0.9)) inject(world, random, 3e6 + i);
+  }
+  return true;
 }
 
 /** The client's frame comes by every tap, or by most. */
