@@ -77,7 +77,7 @@ void t.test('each of the hosts serves, and dies', { skip, timeout }, async (t) =
     t.ok(await waitUntil(() => falcon('health').status === 0, patience), 'the VM is protected');
   for (const name of machines.names) {
     await awaitProtection();
-    if (primary() !== name) t.match(falcon('transfer-leader', '--to', name), { status: 0 });
+    if (primary() !== name) t.match(falcon('transfer-leader', '--to', name), { status: 0, err: /^$/ });
     await awaitProtection();
     await machines.kill(name);
     t.ok(await waitUntil(() => (primary() ?? name) !== name, patience), `another host follows ${name}`);
