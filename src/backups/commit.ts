@@ -9,7 +9,7 @@
  *   1. This primary has not committed an in-sync set yet.
  *   2. A backup in the rule does not cover the frame yet (`ruleOf`).
  *   3. That backup lags (`whyLagging`), and no in-sync set without it is committed yet.
- *   4. No such set can be proposed, because too few other backups are in sync (`maySettle`). A resync is
+ *   4. No such set can be proposed, because too few other backups are in sync (`mayProposeSet`). A resync is
  *      then in progress.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -100,14 +100,14 @@ export function whyLagging(
   }
   // Reports that the member sent before its resync may still arrive, so its report is not trusted yet.
   if (now - at <= bounds.comparedLateMs) return null;
-  if (sessions.some((one) => one.peer === peer) && !report.whole) return 'it is being resynced';
-  return report.whole && report.syncOp === since ? null : 'it has another guest, or none';
+  if (sessions.some((one) => one.peer === peer) && !report.upToDate) return 'it is being resynced';
+  return report.upToDate && report.syncOp === since ? null : 'it has another guest, or none';
 }
 
 /** The reachable backups that have a running guest, except those that the plan spares for other work. */
 export function candidatesOf({ peers, plan }: BackupsFacts): NodeId[] {
   return peers
-    .filter(({ node, reachable, ready }) => reachable && ready && !plan.spared.includes(node))
+    .filter(({ node, reachable, running }) => reachable && running && !plan.spared.includes(node))
     .map(({ node }) => node);
 }
 
@@ -137,7 +137,7 @@ export function isWaitFutile(backups: Backups, facts: BackupsFacts): boolean {
  * Whether an in-sync set with `inSync` backups may be proposed. A set with fewer than `neededOf` is accepted
  * only after failures, when no other backup is about to join, and never with fewer than `plan.least`.
  */
-export function maySettle(
+export function mayProposeSet(
   inSync: number,
   backups: Backups,
   needsNoWait: boolean,

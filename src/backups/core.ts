@@ -21,7 +21,7 @@ import {
   hasWaitedLong,
   heldMs,
   isSameRule,
-  maySettle,
+  mayProposeSet,
   neededOf,
   ruleOf,
   isWaitFutile,
@@ -166,8 +166,8 @@ export class BackupsCore {
     this.named = null;
     this.rule = null;
     if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
-    for (const { node, reachable, whole, syncOp, passive = false } of peers) {
-      const runs = (reachable || recentlySeen.includes(node)) && whole && syncOp > 0 && !passive;
+    for (const { node, reachable, upToDate, syncOp, passive = false } of peers) {
+      const runs = (reachable || recentlySeen.includes(node)) && upToDate && syncOp > 0 && !passive;
       if (runs && committed.members.includes(node))
         this.move('inherit', node, this.inSync({ since: syncOp, covered: 0, kind: 'active' }));
     }
@@ -270,7 +270,7 @@ export class BackupsCore {
     const inSync = this.peersIn('in-sync');
     const wasAlone = this.named?.length === 0 && ![...this.backups.values()].some(isMember);
     const needsNoWait = wasAlone || (this.named === null && isWaitFutile(this.backups, facts));
-    if (!maySettle(inSync.length, this.backups, needsNoWait, facts)) return;
+    if (!mayProposeSet(inSync.length, this.backups, needsNoWait, facts)) return;
     assert(inSync.length >= facts.plan.least, 'only failures make the in-sync set smaller');
     if (this.named !== null) this.named = [...new Set([...this.named, ...inSync])];
     this.publishRule();

@@ -52,7 +52,7 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
   if (!need.current) return null;
   if (!hasMember(fed, peer)) return 'abort';
   const hasSameGuest = facts.peers.some(
-    ({ node, whole, syncOp }) => node === peer && whole && syncOp === since,
+    ({ node, upToDate, syncOp }) => node === peer && upToDate && syncOp === since,
   );
   const isOverdue = backup.awaited && facts.now - backup.dueAt > bounds.comparedLateMs;
   if (isOverdue && !hasMember(current, peer)) return 'abort';

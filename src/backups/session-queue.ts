@@ -13,7 +13,7 @@ export interface QueueOptions {
   readonly backOffMinMs: Milliseconds;
   readonly backOffMaxMs: Milliseconds;
   /** The minimum time between a member's last resync and one that is due to divergence. */
-  readonly healEveryMs: Milliseconds;
+  readonly divergedResyncEveryMs: Milliseconds;
   /** A target counts as failed if its sessions fail, or it does not respond, for this long. */
   readonly failingMs: Milliseconds;
 }
@@ -240,7 +240,7 @@ export class SessionQueue {
   /** Returns the earliest time at which a diverged member may be resynced. */
   divergedDueAt(peer: NodeId): Milliseconds {
     const { backOff, syncedAt } = this.of(peer);
-    return Math.max(backOff.until, syncedAt + this.options.healEveryMs);
+    return Math.max(backOff.until, syncedAt + this.options.divergedResyncEveryMs);
   }
 
   /** Picks the resync to start now in addition to those in `running`, or null if there is none. */
@@ -314,7 +314,7 @@ export class SessionQueue {
     const urgent = request !== null && isUrgent(request);
     if (peer.queued === 'unawaited') return urgent && !forOutput;
     if (peer.reserved || peer.queued === 'unless-urgent') return urgent;
-    if (!peer.whole) return true;
+    if (!peer.upToDate) return true;
     return request !== null && (request !== 'diverged' || this.divergedDueAt(peer.node) <= now);
   }
 }

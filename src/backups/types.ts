@@ -42,9 +42,9 @@ export interface PeerFacts {
   /** The peer's host can run the guest, its connection is up, and its log follows this view. */
   readonly reachable: boolean;
   /** The peer's guest is in the phase `running`. It may still be stale. */
-  readonly ready: boolean;
+  readonly running: boolean;
   /** The peer's guest is running, belongs to the VM's current boot, and is neither stale nor unresponsive. */
-  readonly whole: boolean;
+  readonly upToDate: boolean;
   /** The peer's guest is booting or has halted. No resync begins until that phase ends. */
   readonly booting: boolean;
   /** The op of the `vm-sync` entry of the peer's last resync; 0: its guest was never resynced. */
@@ -62,7 +62,7 @@ export interface PeerFacts {
   /** The peer's QEMU or one of its volumes hangs, so no resync begins. */
   readonly blocked?: boolean;
   /** The peer has a fault, so output relies on it only if no other backup is left. */
-  readonly unready?: boolean;
+  readonly hasFault?: boolean;
   /**
    * Whether the peer's resync is queued behind those of other VMs on the same hosts (host-turn.ts).
    * `unless-urgent`: it is queued, unless held output or an operator requests it.

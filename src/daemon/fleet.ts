@@ -116,7 +116,7 @@ export class FleetMember implements LogReader {
     return this.spoken() >= verdictProtocol;
   }
 
-  passedOver(): void {
+  onEntriesSkipped(): void {
     this.manager.log.passedOver();
   }
 

@@ -210,9 +210,18 @@ export class Parts {
     const { members, names, plane, disks, volumes, logger, reporting, speaks, now, warn } = this;
     const view = (): number => this.engine.core.status.view;
     return {
-      ...{ plane, store, speaks, disks, volumes, guest: this.vm.guest, reader: this.manager, clock: { now } },
+      ...{
+        plane,
+        store,
+        protocolOf: speaks,
+        disks,
+        volumes,
+        guest: this.vm.guest,
+        reader: this.manager,
+        clock: { now },
+      },
       keepSafety: (state) => this.keepSafety(state),
-      logIsForced: () => forced.isForced(),
+      markLogFsynced: () => forced.isForced(),
       unforcedMark: {
         isDue: () => !forces(this.engine.safety.state) && !forced.isMarkedUnforced,
         write: () => forced.writes(),
@@ -241,8 +250,8 @@ export class Parts {
         reporting.run(() => this.publish(clusterEvent(event, members.names, members.self.index, view()))),
       activity: (activity) =>
         reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),
-      verdictMail: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),
-      placementMail: (from, bytes) => reporting.run(() => this.placement?.onMail(from, bytes)),
+      onVerdictMessage: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),
+      onPlacementMessage: (from, bytes) => reporting.run(() => this.placement?.onMail(from, bytes)),
       log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
     };
   }
@@ -262,7 +271,7 @@ export class Parts {
 
   private publish(event: EventRecord): void {
     if (event.decision === 'failover') this.tally.failedOver();
-    this.journal.write(this.recorder.explainFailover(event, this.engine.takeovers.last));
+    this.journal.write(this.recorder.explainFailover(event, this.engine.failovers.last));
     this.notifier.notify(event);
   }
 

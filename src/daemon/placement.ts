@@ -82,8 +82,8 @@ export class Placement {
     });
     // A change of primary would abort these, or disturb a backup of the disks.
     const busy =
-      vm.transfer.verifies ||
-      vm.transfer.sessions.some(({ reason }) => ['fill', 'checked', 'mended'].includes(reason)) ||
+      vm.sessions.verifies ||
+      vm.sessions.sessions.some(({ reason }) => ['fill', 'checked', 'mended'].includes(reason)) ||
       vm.roster.survey().members.some(({ report }) => report?.conditions.includes('reserved'));
     const full = verdict.serving && verdict.tolerated === verdict.designed;
     const running = vm.admin.status.desired === 'running';

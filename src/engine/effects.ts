@@ -22,7 +22,7 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
   readonly roster: Pick<Roster, 'follows'>;
   readonly keeper: Pick<GuestKeeper, 'send'>;
   step(event: Event): void;
-  passedOver(): void;
+  onEntriesSkipped(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
 
@@ -110,7 +110,7 @@ export class Effects {
       log('warn', text, { primary, firstOp: base.op + 1 });
       // Drop the local guest: it has not received the entries that the log skips.
       keeper.send({ type: 'dropped' });
-      this.ports.passedOver();
+      this.ports.onEntriesSkipped();
     }
     roster.follows(agreeOp, base !== null);
     plane.follow(view, primary, agreeOp, base);

@@ -51,14 +51,14 @@ export class IdlePace {
 
   wake(now: Milliseconds): void {
     this.activeAt = now;
-    this.stir();
+    this.requestTick();
   }
 
   /**
    * Requests a prompt tick, because something has happened that it may act on. Ends the current rest and the
    * low-load period. Unlike `wake`, it leaves the replica idle.
    */
-  stir(): void {
+  requestTick(): void {
     this.loadDetector.reset();
     this.ranAt = -Infinity;
     if (this.restMs <= this.busyRestMs) return;

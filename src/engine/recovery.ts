@@ -13,14 +13,15 @@ export function recoveryRefusal(engine: ReplicaEngine): string | null {
   const { membership, vm, peers, primary } = engine;
   const { own } = vm.roster.survey();
   const voting = membership.seats.members.filter((node) => {
-    const report = node === own.node ? own.report : vm.roster.isHeard(node) ? peers.reports.get(node) : null;
+    const report =
+      node === own.node ? own.report : vm.roster.isReachable(node) ? peers.reports.get(node) : null;
     return report?.recovering === false;
   });
   if (isQuorum(new Set(voting), membership.seats.members)) return 'a majority of the members is reachable';
   if (
     primary !== null &&
     primary !== own.node &&
-    vm.roster.isHeard(primary) &&
+    vm.roster.isReachable(primary) &&
     !engine.core.status.recovering
   )
     return `it still reaches its primary, replica ${primary}`;

@@ -28,10 +28,10 @@ import { Effects } from './effects.js';
 import { Handover } from './members/handover.js';
 import type { TransferOutcome } from './members/handover.js';
 import { Peers } from './members/peers.js';
-import type { PeerTrouble } from './members/peers.js';
+import type { PeerFailure } from './members/peers.js';
 import { progressEvent } from './plane-commands.js';
 import { ReplicatedVm } from './replicated-vm.js';
-import { TakeoverClock } from './members/takeover-clock.js';
+import { FailoverClock } from './members/failover-clock.js';
 import { SafetyChange } from './members/safety-change.js';
 import { SharedMembership } from './members/shared-membership.js';
 import { StorageLatency } from './members/storage-latency.js';
@@ -50,7 +50,7 @@ export class ReplicaEngine {
   readonly core: Core;
   readonly vm: ReplicatedVm;
   readonly pace: IdlePace;
-  readonly takeovers = new TakeoverClock();
+  readonly failovers = new FailoverClock();
   readonly safety: SafetyChange;
   readonly detection: Detection;
   readonly latency: StorageLatency;
@@ -83,14 +83,14 @@ export class ReplicaEngine {
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
-    const { plane, clock, log, speaks, store, unforcedMark } = ports;
+    const { plane, clock, log, protocolOf, store, unforcedMark } = ports;
     const { peers } = this;
     const step = (event: Event): void => this.step(event);
     const stopped = (): boolean => this.stopped;
     const view = (): number => this.core.status.view;
-    const isHeard = (peer: NodeId): boolean => this.vm.roster.isHeard(peer);
+    const isReachable = (peer: NodeId): boolean => this.vm.roster.isReachable(peer);
     const storing: StoreJobPorts = { clock, log, stopped };
-    this.latency = new StorageLatency({ plane, clock, peers, isHeard, step });
+    this.latency = new StorageLatency({ plane, clock, peers, isReachable, step });
     this.membership = new SharedMembership(given, {
       ...storing,
       plane,
@@ -110,7 +110,7 @@ export class ReplicaEngine {
       plane,
       clock,
       log,
-      speaks,
+      protocolOf,
       peers,
       step,
       grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
@@ -120,12 +120,12 @@ export class ReplicaEngine {
     this.safety = new SafetyChange(options, {
       ...storing,
       plane,
-      speaks,
+      protocolOf,
       peers,
       view,
       latency: this.latency,
       keepSafety: ports.keepSafety,
-      logIsForced: ports.logIsForced,
+      markLogFsynced: ports.markLogFsynced,
       retimed: () => this.detection.apply(),
     });
     this.connections = new Connections(options, peers, {
@@ -134,8 +134,8 @@ export class ReplicaEngine {
       log,
       step,
       reconnect: ports.reconnect,
-      suspect: (peer, at) => this.takeovers.suspect(peer === this.primary, at),
-      withoutGuest: (peer) => this.vm.onPeerLost(peer),
+      suspect: (peer, at) => this.failovers.suspect(peer === this.primary, at),
+      forgetGuest: (peer) => this.vm.onPeerLost(peer),
     });
     this.effects = new Effects({
       ...storing,
@@ -146,7 +146,7 @@ export class ReplicaEngine {
       handover: this.handover,
       roster: this.vm.roster,
       keeper: this.vm.guest,
-      passedOver: () => ports.reader?.passedOver(),
+      onEntriesSkipped: () => ports.reader?.onEntriesSkipped(),
       role: (effect) => this.setRole(effect),
     });
     this.detection.apply();
@@ -210,7 +210,7 @@ export class ReplicaEngine {
 
   /** Called when the control connection to the peer is back, and the fabric connection is still the same. */
   onPeerBack(peer: NodeId): void {
-    this.connections.trust(peer);
+    this.connections.clearSuspicion(peer);
     this.vm.reportSoon();
   }
 
@@ -220,7 +220,7 @@ export class ReplicaEngine {
    */
   onPeerDown(peer: NodeId): void {
     this.pace.wake(this.ports.clock.now());
-    this.connections.doubt(peer);
+    this.connections.suspect(peer);
     // The peer may suspect this replica for the same reason, so show it some activity.
     this.vm.reportSoon();
   }
@@ -241,7 +241,7 @@ export class ReplicaEngine {
   }
 
   /** Called when a member is alive, but either side has refused the handshake. */
-  onPeerRefused(peer: NodeId, code: PeerTrouble['code'], detail: string): void {
+  onPeerRefused(peer: NodeId, code: PeerFailure['code'], detail: string): void {
     if (!this.peers.connected.has(peer))
       this.peers.refused(peer, { code, detail, at: this.ports.clock.now() });
   }
@@ -283,7 +283,7 @@ export class ReplicaEngine {
     // A member with an older release grants no stretched lease.
     const starved =
       this.vm.isCpuShort &&
-      [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
+      [...this.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
     this.detection.tick(now, progress, {
       load: pace.loadDetector.load,
       sleepMs: pace.sleepMs,
@@ -306,13 +306,13 @@ export class ReplicaEngine {
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */
-  transfer(to: NodeId | null): Promise<TransferOutcome> {
+  transferLeadership(to: NodeId | null): Promise<TransferOutcome> {
     const now = this.ports.clock.now();
     return this.handover.ask(to, () => this.step({ type: 'transfer', now, to }));
   }
 
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
-    return this.vm.plannedTransfer(to, () => this.transfer(to));
+    return this.vm.plannedTransfer(to, () => this.transferLeadership(to));
   }
 
   private buildVm(): ReplicatedVm {
@@ -334,9 +334,9 @@ export class ReplicaEngine {
       consensus: () => this.core.status,
       step: (event) => this.step(event),
       fail: (why) => this.fail(why),
-      transferTo: async (member) => (await this.transfer(member)).ok,
-      handsOver: () => this.handover.running,
-      cutOff: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
+      transferTo: async (member) => (await this.transferLeadership(member)).ok,
+      isTransferringLeadership: () => this.handover.running,
+      dropConnection: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
     });
   }
 
@@ -349,7 +349,7 @@ export class ReplicaEngine {
     const { peers, primary } = this;
     // Heartbeats are at most half a lease apart.
     const quietMs = 0.75 * this.detection.waits.leaseMs;
-    const isQuiet = (peer: NodeId): boolean => !peers.isHeard(peer, now - quietMs);
+    const isQuiet = (peer: NodeId): boolean => !peers.isActiveSince(peer, now - quietMs);
     const byLease = this.role === 'primary' || (primary !== null && isQuiet(primary));
     for (const peer of peers.connected)
       if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);
@@ -360,13 +360,13 @@ export class ReplicaEngine {
     const { self, members } = this.options.core;
     const isHealthy = (peer: NodeId): boolean =>
       this.peers.isTrusted(peer) &&
-      this.vm.roster.isHeard(peer) &&
-      this.ports.speaks(peer) >= readinessProtocol;
+      this.vm.roster.isReachable(peer) &&
+      this.ports.protocolOf(peer) >= readinessProtocol;
     return this.primary !== null && members.every((member) => member === self || isHealthy(member));
   }
 
-  private exclude(peer: NodeId, code: PeerTrouble['code'], why: string): void {
-    this.vm.roster.holders.giveUp(peer);
+  private exclude(peer: NodeId, code: PeerFailure['code'], why: string): void {
+    this.vm.roster.holders.assumeNoGuest(peer);
     this.connections.drop(peer, code, why);
   }
 
@@ -374,8 +374,8 @@ export class ReplicaEngine {
     const { heard } = progress;
     if (heard !== null && heard.at !== this.heartbeatAt) {
       this.heartbeatAt = heard.at;
-      this.detection.heard(heard.at, heard.stretch);
-      this.takeovers.heard(heard.at);
+      this.detection.onHeartbeat(heard.at, heard.stretch);
+      this.failovers.onHeartbeat(heard.at);
       this.elections.heartbeat(heard.from, heard.at);
       this.step({ type: 'heard', now, view: heard.view, from: heard.from, at: heard.at });
     }
@@ -388,11 +388,11 @@ export class ReplicaEngine {
     if (event.type === 'control' && event.kind === entryKinds.noop) return;
     const now = this.ports.clock.now();
     const isSet = event.type === 'control' && event.kind === entryKinds.inSync;
-    if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.pace.stir();
+    if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.pace.requestTick();
     else if (event.type !== 'mail') this.pace.wake(now);
     switch (event.type) {
       case 'promised':
-        this.detection.heard(event.heartbeatAckedAt, event.stretch);
+        this.detection.onHeartbeat(event.heartbeatAckedAt, event.stretch);
         this.vm.roster.bootable.committed(event.tail.commitOp);
         return this.step({ ...event, now });
       case 'following':
@@ -402,7 +402,7 @@ export class ReplicaEngine {
       case 'leading':
         this.leadingView = event.view;
         this.vm.onLeading(event.view, event.startOp);
-        this.takeovers.leading(now);
+        this.failovers.leading(now);
         return this.step({ ...event, now });
       case 'mail':
         if (!this.peers.isCurrent(event.from, event.generation)) return;
@@ -414,10 +414,10 @@ export class ReplicaEngine {
         if (event.kind === entryKinds.safety) this.membership.onEntry(event.payload);
         return this.vm.onEntry(event);
       case 'caught-up':
-        this.takeovers.caughtUp(event.at);
+        this.failovers.caughtUp(event.at);
         return this.vm.onCaughtUp(event.view);
       case 'gate-opened':
-        this.takeovers.gateOpened(event.view, event.at);
+        this.failovers.gateOpened(event.view, event.at);
         this.vm.onGateOpened();
         return this.ports.log('info', 'the gate is open', { view: event.view });
       case 'stream-broken':
@@ -434,14 +434,14 @@ export class ReplicaEngine {
   }
 
   private onControlMessage(from: NodeId, bytes: Uint8Array, now: number): void {
-    this.peers.mail(from, now);
-    if (!routineTags.includes(bytes[0])) this.pace.stir();
+    this.peers.recordMessage(from, now);
+    if (!routineTags.includes(bytes[0])) this.pace.requestTick();
     if (bytes[0] === mailTags.consensus) return this.onConsensusMessage(from, bytes, now);
-    if (this.vm.onMail(from, bytes, now)) return;
-    if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
-    if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
-    if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
-    if (bytes[0] === mailTags.verdict) return this.ports.verdictMail?.(from, bytes);
+    if (this.vm.onMessage(from, bytes, now)) return;
+    if (bytes[0] === mailTags.safety) return this.safety.onMessage(from, bytes);
+    if (bytes[0] === mailTags.membership) return this.membership.onMessage(from, bytes);
+    if (bytes[0] === mailTags.placement) return this.ports.onPlacementMessage?.(from, bytes);
+    if (bytes[0] === mailTags.verdict) return this.ports.onVerdictMessage?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed control message', { from });
     if (!saysTheSame(report, this.peers.reports.get(from))) this.hasNews = true;
@@ -475,7 +475,7 @@ export class ReplicaEngine {
 
   private setRole(effect: Extract<Effect, { type: 'role' }>): void {
     const { role, view, primary, reason } = effect;
-    if (role === 'candidate' && this.role !== 'candidate') this.takeovers.candidate(this.ports.clock.now());
+    if (role === 'candidate' && this.role !== 'candidate') this.failovers.candidate(this.ports.clock.now());
     if (role !== this.role || primary !== this.primary)
       this.ports.log('info', `role ${role}`, { view, primary, reason });
     this.role = role;

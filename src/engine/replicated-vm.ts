@@ -53,13 +53,13 @@ export class ReplicatedVm {
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
   readonly roster: Pick<
     Roster,
-    'survey' | 'isHeard' | 'receivesFrom' | 'follows' | 'inSync' | 'holders' | 'bootable'
+    'survey' | 'isReachable' | 'receivesFrom' | 'follows' | 'inSync' | 'holders' | 'bootable'
   >;
   readonly record: Pick<
     SharedRecord,
     'current' | 'commit' | 'propose' | 'adopt' | 'adoptShape' | 'onPeerUp' | 'idle'
   >;
-  readonly transfer: Pick<
+  readonly sessions: Pick<
     SessionDriver,
     'sessions' | 'sending' | 'receiving' | 'records' | 'find' | 'verify' | 'verifies' | 'verifications'
   >;
@@ -101,7 +101,7 @@ export class ReplicatedVm {
     this.queue = this.parts.queue;
     this.roster = this.parts.roster;
     this.record = this.parts.record;
-    this.transfer = this.parts.transfer;
+    this.sessions = this.parts.transfer;
     this.guard = this.parts.guard;
   }
 
@@ -121,7 +121,7 @@ export class ReplicatedVm {
   /** Returns the protection verdict; null: this replica is not the primary. */
   verdict(): Verdict<NodeId> | null {
     const progress = this.ports.plane.progress();
-    this.ports.peers.noteLife(progress);
+    this.ports.peers.recordActivity(progress);
     return this.verdictOf(this.leading(progress, this.parts.roster.survey()));
   }
 
@@ -152,8 +152,8 @@ export class ReplicatedVm {
    * Discards, on an operator's order, whatever state `members` may have, so that the VM can continue from the
    * guest or the disks of `from`. Returns the reason for a refusal; null: done.
    */
-  giveUp(members: readonly NodeId[], from: NodeId | null = null): string | null {
-    const refused = this.parts.boots.giveUp(members, from, this.ports.consensus().view);
+  discardMembers(members: readonly NodeId[], from: NodeId | null = null): string | null {
+    const refused = this.parts.boots.discardMembers(members, from, this.ports.consensus().view);
     if (refused === null) this.react();
     return refused;
   }
@@ -182,7 +182,7 @@ export class ReplicatedVm {
     const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
     const rest = guests.filter(({ node }) => node !== peer && !this.parts.transfer.isFailing(node));
     const needed = guests.some(({ node }) => node === peer) && rest.length <= designed;
-    if (!needed || this.ports.speaks(peer) < verdictProtocol) return 0;
+    if (!needed || this.ports.protocolOf(peer) < verdictProtocol) return 0;
     return Math.ceil((this.parts.queue.generations?.extents ?? 0) / this.options.transfer.core.sliceMiB);
   }
 
@@ -239,14 +239,14 @@ export class ReplicatedVm {
   }
 
   /** Routes a control message to its part. Returns false if no part handles its tag. */
-  onMail(from: NodeId, bytes: Uint8Array, now: Milliseconds): boolean {
+  onMessage(from: NodeId, bytes: Uint8Array, now: Milliseconds): boolean {
     const { transfer, outputs, guard, record, stream } = this.parts;
     const [tag] = bytes;
-    if (tag === mailTags.transfer || tag === mailTags.lastSync) transfer.onMail(from, bytes);
-    else if (tag === mailTags.output) outputs.onMail(from, bytes);
-    else if (tag === mailTags.guard) guard.onMail(now, from, bytes);
-    else if (tag === mailTags.record) record.onMail(from, bytes);
-    else if (tag === mailTags.anchor) stream.onMail(from, bytes);
+    if (tag === mailTags.transfer || tag === mailTags.lastSync) transfer.onMessage(from, bytes);
+    else if (tag === mailTags.output) outputs.onMessage(from, bytes);
+    else if (tag === mailTags.guard) guard.onMessage(now, from, bytes);
+    else if (tag === mailTags.record) record.onMessage(from, bytes);
+    else if (tag === mailTags.anchor) stream.onMessage(from, bytes);
     else return false;
     return true;
   }
@@ -308,9 +308,9 @@ export class ReplicatedVm {
     const { roster, keeper, lan, backups } = this.parts;
     const now = this.ports.now();
     this.ports.peers.reported(from, report, now);
-    roster.hears(from, report);
+    roster.onReport(from, report);
     keeper.send({ type: 'admitted', bootOp: report.admittedBootOp });
-    lan.heard(from, report.heard, now);
+    lan.recordFrames(from, report.heard, now);
     if (from !== this.ports.consensus().primary) return;
     backups.kinds.follow(report);
     const { recheckedFor } = this.parts.readiness.report;
@@ -335,18 +335,18 @@ export class ReplicatedVm {
     const { inSync } = roster;
     const consensus = this.ports.consensus();
     const leads = consensus.role === 'primary' && this.led.view === view;
-    roster.told(event, leads ? self : consensus.view === view ? consensus.primary : null);
+    roster.onEntry(event, leads ? self : consensus.view === view ? consensus.primary : null);
     switch (kind) {
       case entryKinds.viewStart:
         this.viewStartOp = op;
         return;
       case entryKinds.vmSync:
-        return transfer.target.syncHeard(op);
+        return transfer.target.onVmSync(op);
       case entryKinds.vmBoot:
         return this.onBoot(op, payload, leads);
       case entryKinds.inSync:
         if (!this.parts.adoption.onEntry(event, leads)) return;
-        inSync.changes(view, payload);
+        inSync.onEntry(view, payload);
         roster.unlogged.setCommitted(view, leads);
         return keeper.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
       case entryKinds.safety: {
@@ -379,7 +379,7 @@ export class ReplicatedVm {
     if ((resyncs && transfer.needsTicks) || lastSync?.running === true) this.ports.pace.wake(now);
     if (!this.ports.pace.isDue(now, progress, reporter.isDue(now))) return;
     keeper.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
-    keeper.set('diverged', outputs.ledger.doubtful);
+    keeper.set('diverged', outputs.ledger.hasDiverged);
     keeper.set(
       'lagging',
       transfer.receiving !== null || progress.commitOp - progress.deliveredOp > bounds.guestLateEntries,
@@ -392,7 +392,8 @@ export class ReplicatedVm {
     // Frames that the taps received while no gate was open are no evidence against a new primary's tap.
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
-    if (this.options.canRunGuest) this.parts.lan.heard(this.options.core.self, progress.framesHeard, now);
+    if (this.options.canRunGuest)
+      this.parts.lan.recordFrames(this.options.core.self, progress.framesHeard, now);
     const { survey, leading, guestIsVm } = this.decide(progress);
     this.updateBackups(progress, survey, guestIsVm);
     readiness.tick(now, progress, survey);
@@ -458,7 +459,7 @@ export class ReplicatedVm {
     const now = this.ports.now();
     const { view, primary } = this.ports.consensus();
     const holdsBack = planned.tick(now, survey, guestIsVm && roster.inSync.synchronised, backups.proposed);
-    const leads = guestIsVm && !this.ports.handsOver();
+    const leads = guestIsVm && !this.ports.isTransferringLeadership();
     backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
   }
 
@@ -468,8 +469,8 @@ export class ReplicatedVm {
    */
   private dropSilentPeers(): void {
     for (const peer of this.ports.peers.connected)
-      if (!this.parts.roster.isHeard(peer))
-        this.ports.cutOff(peer, 'it is silent, and may hold up a checkpoint');
+      if (!this.parts.roster.isReachable(peer))
+        this.ports.dropConnection(peer, 'it is silent, and may hold up a checkpoint');
   }
 
   private onBoot(op: Op, payload: Uint8Array, leads: boolean): void {
@@ -478,7 +479,7 @@ export class ReplicatedVm {
     roster.inSync.booted();
     lastSync?.booted();
     if (leads) this.predecessor = null;
-    const outdated = transfer.target.bootHeard(op);
+    const outdated = transfer.target.onVmBoot(op);
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
     const here = this.options.canRunGuest && !outdated && (leads || payload[0] !== bootModes.clone);
     if (here) roster.unlogged.booted();
@@ -500,7 +501,7 @@ export class ReplicatedVm {
    */
   private forgetGuestOf(member: NodeId): void {
     this.parts.lan.gone(member);
-    this.parts.outputs.healed(member);
+    this.parts.outputs.clearDivergence(member);
   }
 
   /** Surveys the cluster, and keeps the health core informed. */
@@ -508,7 +509,7 @@ export class ReplicatedVm {
     const { keeper, roster, transfer, readiness, lan, guard } = this.parts;
     // A guest that is serving clients has all state that they have seen, so it never becomes stale.
     if (progress.behind && progress.gate === 'closed') keeper.set('stale', true);
-    this.ports.peers.noteLife(progress);
+    this.ports.peers.recordActivity(progress);
     const survey = roster.survey();
     const leading = this.leading(progress, survey);
     const now = this.ports.now();
@@ -521,7 +522,7 @@ export class ReplicatedVm {
       cut: readiness.cut,
       // A starved QEMU reads its taps late.
       receivingInstead: (node) =>
-        node === survey.own.node && readiness.cpu.isShort ? [] : lan.hearingInstead(node, now),
+        node === survey.own.node && readiness.cpu.isShort ? [] : lan.receivingInstead(node, now),
     });
     guard.surveyed(now, cluster);
     return { survey, leading };
@@ -572,7 +573,7 @@ export class ReplicatedVm {
   }
 
   private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {
-    const follows = primary !== null && this.parts.roster.isHeard(primary);
+    const follows = primary !== null && this.parts.roster.isReachable(primary);
     // A VM that is starting has not lost any protection, so there is nothing to announce.
     const event = this.watch.look(
       now,

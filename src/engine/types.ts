@@ -135,7 +135,7 @@ export interface LogReader {
    */
   committed(entry: Extract<PlaneEvent, { type: 'control' }>): void;
   /** Called when the log restarts at a later op. The skipped entries are never delivered. */
-  passedOver(): void;
+  onEntriesSkipped(): void;
 }
 
 export interface EnginePorts {
@@ -153,11 +153,11 @@ export interface EnginePorts {
    */
   readonly keepMembership: (membership: Membership) => Promise<void>;
   /** Records that the whole log is fsynced, after this replica has run with `durability: memory`. */
-  readonly logIsForced: () => Promise<void>;
+  readonly markLogFsynced: () => Promise<void>;
   /** The stored mark that a crash may lose entries, for `durability: memory`. Absent: none is needed. */
   readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> } | undefined;
   /** Returns the newest protocol version that the peer has announced. */
-  readonly speaks: (peer: NodeId) => number;
+  readonly protocolOf: (peer: NodeId) => number;
   /**
    * Returns why the peer's CPU cannot run this replica's guest; null: it can. Absent: all hosts are alike.
    */
@@ -188,9 +188,9 @@ export interface EnginePorts {
   /** Receives events for the journal and the metrics. Absent: neither is kept. */
   readonly activity?: ((activity: Activity) => void) | undefined;
   /** Receives control messages for leader placement. Absent: placement is off on this replica. */
-  readonly placementMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
+  readonly onPlacementMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Receives control messages that request or carry the verdict. Absent: they are ignored. */
-  readonly verdictMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
+  readonly onVerdictMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Called when the replica must stop. `why` begins with an error code. */
   readonly fail: (why: string) => void;
   readonly log: (

@@ -55,7 +55,7 @@ export class VmAdmin {
     return {
       starting: boots.starting,
       bootWait: boots.wait,
-      recentBoots: boots.rests.row,
+      recentBoots: boots.rests.quickBoots,
       desired: power.desired(this.view),
       lastHalt: power.lastHalt,
       syncing: lastSync?.running === true,
@@ -77,7 +77,7 @@ export class VmAdmin {
 
   /** The members whose taps receive frames that the tap of `member` does not. */
   receivingInstead(member: NodeId, now: Milliseconds): readonly NodeId[] {
-    return this.parts.lan.hearingInstead(member, now);
+    return this.parts.lan.receivingInstead(member, now);
   }
 
   setPower(desired: 'running' | 'down', graceMs: Milliseconds): Promise<ChangeOutcome> {

@@ -44,8 +44,8 @@ import { ShapeChange } from './vm/shape-change.js';
 import { StreamDisks } from './vm/stream-disks.js';
 import { Voters } from './vm/voters.js';
 
-type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'logIsForced' | 'unforcedMark';
-type Routing = 'reader' | 'reconnect' | 'sendUrgent' | 'placementMail' | 'verdictMail';
+type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'markLogFsynced' | 'unforcedMark';
+type Routing = 'reader' | 'reconnect' | 'sendUrgent' | 'onPlacementMessage' | 'onVerdictMessage';
 
 export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly peers: Peers;
@@ -61,8 +61,8 @@ export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly step: (event: Event) => void;
   /** Transfers leadership to the member. Resolves to whether that member now leads. */
   readonly transferTo: (member: NodeId) => Promise<boolean>;
-  readonly handsOver: () => boolean;
-  readonly cutOff: (peer: NodeId, why: string) => void;
+  readonly isTransferringLeadership: () => boolean;
+  readonly dropConnection: (peer: NodeId, why: string) => void;
 }
 
 /** What the parts need of their owner. */
@@ -89,7 +89,7 @@ export function buildParts(options: EngineOptions, ports: VmPorts, owner: VmOwne
 
 /** Builds the parts for the local guest and disks, and for what this member knows and reports. */
 function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp, entered }: VmOwner) {
-  const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, speaks, stopped, consensus } =
+  const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, protocolOf, stopped, consensus } =
     ports;
   const { core, reportIntervalMs } = options;
   const { self } = core;
@@ -116,11 +116,11 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     { hasDisks: disks !== null, outputWaits: options.release !== 'immediate', haltedMs },
     {
       ...{ plane, queue, now, log, fail, leads, entered, memoryFailed, panicked },
-      stir: () => ports.pace.stir(),
+      requestTick: () => ports.pace.requestTick(),
       mark: (mark) => guest?.survival?.mark(mark),
     },
   );
-  const adoption = new Adoption(options, { plane, guest, keeper, queue, peers, disks, log, speaks });
+  const adoption = new Adoption(options, { plane, guest, keeper, queue, peers, disks, log, protocolOf });
   const isPaused = (): boolean => parts().transfer.pauses;
   const isResyncing = (): boolean => parts().transfer.receiving !== null;
   const checkpoints = new CheckpointTest(options.transfer.files.state, { keeper, queue, log, isResyncing });
@@ -138,7 +138,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     departing: parts().power.isDeparting(now()),
   });
   const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
-  const reported = { plane, keeper, roster, peers, now, speaks, stopped, viewStartOp, host };
+  const reported = { plane, keeper, roster, peers, now, protocolOf, stopped, viewStartOp, host };
   const reporter = new Reporter(reportIntervalMs, reported);
   const branchId = (): number => branchIdOf(options.transfer.key());
   const stream = new StreamDisks({ plane, keeper, queue, peers, log, stopped, branchId });
@@ -148,7 +148,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
 
 /** Builds the parts for boots, power, cluster changes and faults. */
 function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, built: GuestParts) {
-  const { plane, guest, peers, latency, clock, log, speaks, stopped, announce, keepRecord } = ports;
+  const { plane, guest, peers, latency, clock, log, protocolOf, stopped, announce, keepRecord } = ports;
   const { disks, queue, keeper, readiness, roster } = built;
   const record = new SharedRecord(options, {
     plane,
@@ -156,13 +156,13 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     latency,
     clock,
     log,
-    speaks,
+    protocolOf,
     stopped,
     keepRecord,
   });
   const shape = new ShapeChange(options.shape ?? null, record);
   const boots = new Boots(options, { plane, keeper, roster, disks, shape, log, announce });
-  const power = new Power(options, { keeper, queue, roster, boots, record, announce, speaks });
+  const power = new Power(options, { keeper, queue, roster, boots, record, announce, protocolOf });
   const memberChanges = new MemberChanges(options, {
     membership: ports.membership,
     latency,
@@ -171,10 +171,10 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     record,
     disks,
     clock,
-    speaks,
+    protocolOf,
     verdict: owner.verdictOf,
     leaseMs: ports.leaseMs,
-    handsOver: ports.handsOver,
+    isTransferringLeadership: ports.isTransferringLeadership,
   });
   const guard = new Guard(options, {
     plane,
@@ -190,9 +190,13 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     step: ports.step,
     transferTo: ports.transferTo,
     survey: owner.survey,
-    stir: () => ports.pace.stir(),
+    requestTick: () => ports.pace.requestTick(),
   });
-  const voters = new Voters(options.readiness, { plane, log, handsOver: ports.handsOver });
+  const voters = new Voters(options.readiness, {
+    plane,
+    log,
+    isTransferringLeadership: ports.isTransferringLeadership,
+  });
   return { record, shape, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
 }
 
@@ -203,7 +207,7 @@ function replicationParts(
   owner: VmOwner,
   built: GuestParts & ControlParts,
 ) {
-  const { plane, guest, peers, clock, now, log, fail, speaks } = ports;
+  const { plane, guest, peers, clock, now, log, fail, protocolOf } = ports;
   const { disks, queue, keeper, readiness, roster, guard, voters } = built;
   const { self } = options.core;
   const primary = (): NodeId | null => ports.consensus().primary;
@@ -215,10 +219,10 @@ function replicationParts(
     disks,
     now,
     log,
-    speaks,
+    protocolOf,
     primary,
     activity: ports.activity,
-    cutOff: ports.cutOff,
+    dropConnection: ports.dropConnection,
     wantsPassive: (peer) => backups.kinds.wantsPassive(peer),
     imagesHaveRoom: (peer) => [readiness.report, peers.report(peer)].every(hasImageRoom),
     captures: (capture) => backups.step({ type: 'captured', ...capture }),
@@ -251,7 +255,7 @@ function replicationParts(
     queue,
     now,
     log,
-    speaks,
+    protocolOf,
     hasDisks: disks !== null,
     cpuMismatch: ports.cpuMismatch,
     turnBoard: ports.turnBoard,
@@ -262,7 +266,17 @@ function replicationParts(
   const lastSync =
     disks &&
     generations &&
-    new LastSync(options, generations, { plane, disks, keeper, roster, transfer, now, log, speaks, primary });
+    new LastSync(options, generations, {
+      plane,
+      disks,
+      keeper,
+      roster,
+      transfer,
+      now,
+      log,
+      protocolOf,
+      primary,
+    });
   const growth = new DiskGrowth({ guest, queue, transfer, clock, log });
   const resyncs = transfer.queue;
   const outputs = new OutputChecks({ ...options.outputs, self }, { plane, guard, resyncs, clock, log, fail });

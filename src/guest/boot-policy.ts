@@ -34,7 +34,7 @@ export interface BootFacts {
   /** A `vm-boot` was proposed, and is not committed yet. */
   readonly bootProposed: boolean;
   /** The earliest time for another boot. It backs off while guests keep exiting soon after they boot. */
-  readonly restUntil: number;
+  readonly backOffUntil: number;
   /** When a quorum of guests was first seen ready in this view; null: not yet. */
   readonly quorumReadyAt: number | null;
 }
@@ -129,7 +129,7 @@ function isComplete(
 function mayBoot(facts: BootFacts, options: BootPolicyOptions, all: readonly GuestReport[]): boolean {
   // With `clone` only the primary boots a guest, so it must be able to run one.
   if (options.mode === 'clone' && !facts.selfCanRun) return false;
-  if (facts.lastBootOp > 0) return facts.now >= facts.restUntil;
+  if (facts.lastBootOp > 0) return facts.now >= facts.backOffUntil;
   // The first boot waits for all members, so that they start together. The wait is limited, because nothing
   // is lost if a member joins later.
   return all.length === facts.members || facts.now - facts.leadingSince >= options.firstBootWaitMs;
@@ -139,9 +139,9 @@ function mayBoot(facts: BootFacts, options: BootPolicyOptions, all: readonly Gue
  * The back-off between boots. After a guest that ran for a while, the next may boot at once. In a crash loop
  * the delay doubles with each boot.
  */
-export class BootRests {
+export class BootBackOff {
   /** The number of consecutive boots that each came soon after the previous one. */
-  row = 0;
+  quickBoots = 0;
   until = 0;
   private bootedAt: number | null = null;
   private readonly options: Pick<BootPolicyOptions, 'againMinMs' | 'againMaxMs'>;
@@ -151,7 +151,7 @@ export class BootRests {
   }
 
   /** Records that the last run was ended on purpose, so that it does not count toward a crash loop. */
-  forgive(): void {
+  endedOnPurpose(): void {
     if (this.bootedAt !== null) this.until = this.bootedAt + this.options.againMinMs;
     this.bootedAt = null;
   }
@@ -160,8 +160,8 @@ export class BootRests {
   booted(now: number): void {
     const { againMinMs, againMaxMs } = this.options;
     const soon = this.bootedAt !== null && now - this.bootedAt < 2 * againMaxMs;
-    this.row = soon ? this.row + 1 : 0;
+    this.quickBoots = soon ? this.quickBoots + 1 : 0;
     this.bootedAt = now;
-    this.until = now + Math.min(againMinMs * 2 ** this.row, againMaxMs);
+    this.until = now + Math.min(againMinMs * 2 ** this.quickBoots, againMaxMs);
   }
 }

@@ -102,7 +102,7 @@ export class DiskGenerations {
    * On a passive backup: records that the disks' state at the last `mark` has become the last generation of
    * the primary's `lineage`.
    */
-  name(lineage: readonly Branch[]): void {
+  assignGeneration(lineage: readonly Branch[]): void {
     if (commonGeneration(this.branches, lineage) === 0) return;
     const [, , generation] = lineage.at(-1)!;
     this.stamps.update(marked - 1, (stamp) => (stamp === marked ? generation : stamp));

@@ -65,7 +65,7 @@ export class Holders {
   /**
    * Called for each committed entry. `proposer` is the primary of the entry's view; null: it is not known.
    */
-  told({ kind, op, payload }: LoggedEntry, proposer: NodeId | null): void {
+  onEntry({ kind, op, payload }: LoggedEntry, proposer: NodeId | null): void {
     this.lastSeenOp = op;
     if (kind === entryKinds.vmBoot) {
       const onlyBooter = payload[0] === bootModes.clone ? proposer : null;
@@ -79,7 +79,7 @@ export class Holders {
       this.gotAt.set(payload[vmSyncTargetAt]!, op);
   }
 
-  said(member: NodeId, report: GuestReport): void {
+  onReport(member: NodeId, report: GuestReport): void {
     if (report.phase === 'absent' || report.phase === 'quarantined') this.recordNoGuest(member, report.asOf);
   }
 
@@ -92,7 +92,7 @@ export class Holders {
    * Treats the member as having no guest, without a report from it. An operator has declared that guest lost,
    * or the member is excluded from the cluster.
    */
-  giveUp(member: NodeId): void {
+  assumeNoGuest(member: NodeId): void {
     this.recordNoGuest(member, Math.max(this.lastSeenOp, this.unseenOp));
   }
 

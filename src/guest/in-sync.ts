@@ -38,7 +38,7 @@ export function decodeInSync(payload: Uint8Array): InSyncEntry | null {
   if (payload.length !== entryBytes) return null;
   const bytes = new DataView(payload.buffer, payload.byteOffset, payload.byteLength);
   const [members, count] = [membersOf(bytes.getUint32(0, true)), bytes.getUint32(4, true)];
-  if (count < bootableBit || count === countOnWord) return { members, count };
+  if (count < bootableBit || count === countOnOperatorChoice) return { members, count };
   return { members, count: count - bootableBit, bootable: true };
 }
 
@@ -55,7 +55,7 @@ function membersOf(mask: number): NodeId[] {
 }
 
 /** The `count` of an entry with which an operator chooses the guest that serves. */
-export const countOnWord = 2 ** 32 - 1;
+export const countOnOperatorChoice = 2 ** 32 - 1;
 
 /** The `count` of the entry that follows the last sync of the disks, when no guest is running. */
 export const countAfterHalt = 0;
@@ -105,11 +105,11 @@ export class InSyncSet {
 
   /** Whether an operator has chosen this member's guest to continue as the VM, whatever state it lacks. */
   isChosen(member: NodeId): boolean {
-    return this.current?.count === countOnWord && this.current.members.includes(member);
+    return this.current?.count === countOnOperatorChoice && this.current.members.includes(member);
   }
 
   /** Applies a committed in-sync entry. */
-  changes(view: View, payload: Uint8Array): void {
+  onEntry(view: View, payload: Uint8Array): void {
     const entry = decodeInSync(payload);
     if (entry === null) return;
     this.current = { ...entry, view };
@@ -132,7 +132,7 @@ export class InSyncSet {
    * Called when the log restarts after `op`. This replica has not read the earlier entries, so it has to
    * learn the set from its peers.
    */
-  passedOver(op: Op): void {
+  logRestarted(op: Op): void {
     this.startOp = op;
     this.current = null;
     this.known = false;
@@ -141,7 +141,7 @@ export class InSyncSet {
   /**
    * The set as encoded in `GuestReport.inSync`, for peers that have restarted since the last in-sync entry.
    */
-  get told(): number {
+  get reportedMask(): number {
     return !this.known ? -1 : this.current === null ? 0 : maskOf(this.current.members);
   }
 
@@ -149,7 +149,7 @@ export class InSyncSet {
    * Learns the set from a peer's report, if it is not known here. The peer must have read at least as far as
    * this replica's log reached at its start.
    */
-  hears({ inSync, asOf }: GuestReport): void {
+  onReport({ inSync, asOf }: GuestReport): void {
     if (this.known || inSync < 0 || asOf < this.startOp) return;
     this.known = true;
     if (inSync > 0) this.current = { members: membersOf(inSync), count: 0, view: 0 };

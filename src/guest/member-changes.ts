@@ -14,7 +14,11 @@ export interface Transition {
 }
 
 /** Lowers the verdict's `tolerated` to what holds under every membership of the change. */
-export function throughout(verdict: Verdict<NodeId>, self: NodeId, change: Transition): Verdict<NodeId> {
+export function verdictDuringChange(
+  verdict: Verdict<NodeId>,
+  self: NodeId,
+  change: Transition,
+): Verdict<NodeId> {
   const toleratedUnder = (voters: readonly NodeId[]): number => {
     const members = verdict.members.filter(({ node }) => voters.includes(node));
     const votes = votesOf(members) + change.caughtUp.filter((node) => voters.includes(node)).length;

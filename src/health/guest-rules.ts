@@ -35,7 +35,7 @@ interface Evidence {
   responded: boolean;
 }
 
-export function isIll({ faults }: Member): boolean {
+export function hasGuestFault({ faults }: Member): boolean {
   return faults.includes('SERVICE_SUSPECTED') || faults.includes('GUEST_PANICKED');
 }
 
@@ -69,7 +69,7 @@ export class GuestRules {
     if (suspicion === null || this.isUndecided) return this.isUndecided;
     if (suspicion.because.source !== 'replies' || now >= suspicion.since + this.options.forgetMs)
       return false;
-    return others.some((member) => member.phase === 'running' && !isIll(member));
+    return others.some((member) => member.phase === 'running' && !hasGuestFault(member));
   }
 
   observe(step: Step, because: Observation): void {
@@ -118,7 +118,7 @@ export class GuestRules {
     const eligible = isEligible(member);
     known.eligibleSince = eligible ? (known.eligibleSince ?? now) : null;
     known.responded = this.suspicion !== null && (known.responded || (eligible && !member.owesResponse));
-    if (isIll(member)) known.unhealthyAt = now;
+    if (hasGuestFault(member)) known.unhealthyAt = now;
     if (member.owesResponse && !known.responded) known.pendingAt = now;
   }
 
@@ -128,7 +128,7 @@ export class GuestRules {
    */
   private sharesFault(member: Member, { leads }: Step): boolean {
     const { scope, severity } = this.suspicion?.because ?? {};
-    return isIll(member) || (scope === 'service' && severity === 'fatal' && leads && member.passive);
+    return hasGuestFault(member) || (scope === 'service' && severity === 'fatal' && leads && member.passive);
   }
 
   private healthy(step: Step): Member[] {

@@ -8,7 +8,7 @@ import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
 import { isEligible, isRechecked, successorFor } from './compare.js';
 import type { Fault } from './faults.js';
-import { isIll, retryGraces } from './guest-rules.js';
+import { hasGuestFault, retryGraces } from './guest-rules.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
 /**
@@ -149,7 +149,7 @@ export class HostRules {
   private decideFailing({ now, own, others, decide }: Step, incident: Incident): void {
     const keepsGuest = (member: Member): boolean =>
       isEligible(member) &&
-      !isIll(member) &&
+      !hasGuestFault(member) &&
       (!member.faults.includes('HOST_FAILING') || member.node < own.node);
     if (own.phase !== 'running') decide('note', incident, 'there is no guest here');
     else if (others.some(keepsGuest)) decide('freeze', incident, 'another member has the same guest');

@@ -42,7 +42,7 @@ export class OutputLedger {
   readonly members = new Map<Member, MemberCounts>();
   checks = 0;
   /** The local guest's output has differed from what clients received, and it has not been resynced since. */
-  doubtful = false;
+  hasDiverged = false;
 
   private readonly options: LedgerOptions;
   private readonly records = new Map<number, CheckRecord>();
@@ -93,7 +93,7 @@ export class OutputLedger {
         }
         this.primary = event.primary;
         this.view = event.view;
-        if (this.leads) this.doubtful = false; // clients now get this guest's output
+        if (this.leads) this.hasDiverged = false; // clients now get this guest's output
         if (event.primary !== null && event.primary !== this.options.self)
           this.lastOtherPrimary = event.primary;
         return;
@@ -111,7 +111,7 @@ export class OutputLedger {
         // The member's earlier verdicts were about a guest that it no longer has.
         this.forgetDivergences(event.member);
         this.reportedOwnDivergence = false;
-        if (event.member === this.options.self) this.doubtful = false;
+        if (event.member === this.options.self) this.hasDiverged = false;
         return;
       case 'tick':
         return this.onTick(event.now, out);
@@ -197,7 +197,7 @@ export class OutputLedger {
     verdicts[found.index] = verdictNames.indexOf(found.verdict);
     record.version++;
     if (found.verdict !== 'diverged') return;
-    this.doubtful ||= !this.leads;
+    this.hasDiverged ||= !this.leads;
     this.note(record, self, found, now, out);
   }
 

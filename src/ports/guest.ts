@@ -121,7 +121,7 @@ export interface GuestRunner extends GuestMemory {
   /** It stands for good, and lets its disks and its network go. Its memory stays until `stop`. */
   freeze(): Promise<void>;
   /** Whether it is to be frozen for a memory error of its host; else it has to live with that, or end. */
-  mayGiveUp(may: boolean): Promise<void>;
+  setFreezeOnMemoryError(may: boolean): Promise<void>;
   /**
    * Writes the memory and the registers of a guest that stands still to a file of its host, as a core for debuggers. `paged`: at the
    * addresses that its kernel uses, not by place. Returns the file's path. Errors: GUEST_WRONG_STATE if it takes longer than `limitMs`.

@@ -16,7 +16,7 @@ export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'):
     confirmWaitMs: bounds.transferConfirmWaitMs,
     backOffMinMs: bounds.transferBackOffMinMs,
     backOffMaxMs: bounds.transferBackOffMaxMs,
-    healEveryMs: bounds.transferHealEveryMs,
+    divergedResyncEveryMs: bounds.transferHealEveryMs,
     settledPages: bounds.transferSettledPages,
     settleMs: bounds.transferSettleMs,
     switchMs: bounds.transferSwitchMs,

@@ -16,7 +16,7 @@ import type { SessionId } from '../wire/transfer-messages.js';
 import { delaysClients, nextRound, nextSpareRound } from './convergence.js';
 import { sum } from './repair-slices.js';
 import type { RepairSlices } from './repair-slices.js';
-import { sourceNoMore, SourceSession } from './session.js';
+import { whyNoLongerSource, SourceSession } from './session.js';
 import type { SourceHost } from './session.js';
 import type {
   Answer,
@@ -34,8 +34,8 @@ const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
 const tooSlow = 'it does not keep up with what the guest writes';
 
 /** The reasons for which a session that compares disks is aborted. */
-export const damaged = 'its disks differ where the guest has not written';
-export const unknown = 'it is not known what has changed since its last resync';
+export const whyDisksDiffer = 'its disks differ where the guest has not written';
+export const whyChangesUnknown = 'it is not known what has changed since its last resync';
 
 const noFigures: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
@@ -198,16 +198,16 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
 
   tick(): void {
     const peer = this.target;
-    if (this.outlastsElection(this.host.facts.able && peer?.reachable === true)) return;
+    if (this.outlastsElection(this.host.facts.canBeSource && peer?.reachable === true)) return;
     // Any slow request makes the guard suspect the guest for a moment. A session that has not reached its
     // `vm-sync` waits for the guard's decision. The exception is a short resync of a backup that protection
     // depends on: it keeps a possible successor paused, so it is postponed.
     const waits = (longWork.includes(this.reason) || peer?.mustStage !== true) && this.mayYield;
-    if (!this.host.facts.able && this.phase !== 'confirming') return this.end(sourceNoMore);
+    if (!this.host.facts.canBeSource && this.phase !== 'confirming') return this.end(whyNoLongerSource);
     if (this.host.facts.suspected && !waits && this.phase !== 'confirming') return this.postpone();
     // The target's `syncOp` may be later than this session's: a passive target may already have been
     // activated from a later checkpoint.
-    if (this.phase === 'confirming' && peer?.reachable && peer.whole && peer.syncOp >= this.op)
+    if (this.phase === 'confirming' && peer?.reachable && peer.upToDate && peer.syncOp >= this.op)
       return this.end(null);
     if (!this.supervise(peer?.reachable === true)) return;
     this.lagMs = this.host.lagOf(this);
@@ -251,9 +251,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   protected onAccept(message: MessageOf<'accept'>): void {
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
-    if (this.reason === 'checked' && !knowsChanges) return this.end(unknown);
+    if (this.reason === 'checked' && !knowsChanges) return this.end(whyChangesUnknown);
     if (this.host.differing.has(this.peer) && !knowsChanges && this.reason !== 'mended')
-      return this.end(`${damaged}, and no operator has chosen the correct ones`);
+      return this.end(`${whyDisksDiffer}, and no operator has chosen the correct ones`);
     this.phase = 'copying';
     this.based = based;
     this.generation = generation;
@@ -411,7 +411,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     else if (this.damage.pages === 0) return false;
     else {
       this.host.differing.add(this.peer);
-      this.end(damaged);
+      this.end(whyDisksDiffer);
     }
     return true;
   }

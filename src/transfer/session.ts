@@ -23,7 +23,7 @@ import type {
   TransferOptions,
 } from './types.js';
 
-export const sourceNoMore = 'this replica is no longer the source';
+export const whyNoLongerSource = 'this replica is no longer the source';
 
 /** What a session needs from the core that runs it. `now` and `out` belong to the current event. */
 export interface SessionHost {

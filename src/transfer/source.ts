@@ -34,7 +34,7 @@ export class TransferSource implements ResyncHost {
   readonly compareFrom = new Map<NodeId, number>();
   readonly slices = new RepairSlices();
   sessions: readonly Session[] = [];
-  facts: SourceFacts = { view: 0, able: false, peers: [] };
+  facts: SourceFacts = { view: 0, canBeSource: false, peers: [] };
   now: Milliseconds = 0;
   out: SessionEffect[] = [];
   private numbers = { ...firstNumbers };
@@ -128,8 +128,8 @@ export class TransferSource implements ResyncHost {
   private usable(now: Milliseconds): NodeId[] {
     return this.facts.peers
       .filter(({ reachable, reserved, blocked }) => reachable && !reserved && blocked !== true)
-      .filter(({ unready }) => unready !== true)
-      .filter(({ node, ready }) => !this.isFailing(node, now) && (ready || this.isLoading(node)))
+      .filter(({ hasFault }) => hasFault !== true)
+      .filter(({ node, running }) => !this.isFailing(node, now) && (running || this.isLoading(node)))
       .map(({ node }) => node);
   }
 
@@ -151,8 +151,8 @@ export class TransferSource implements ResyncHost {
   }
 
   private startResync(): void {
-    const { view, able, suspected, peers, spared = [] } = this.facts;
-    if (!able || suspected || this.numbers.resync >= firstVerification) return;
+    const { view, canBeSource, suspected, peers, spared = [] } = this.facts;
+    if (!canBeSource || suspected || this.numbers.resync >= firstVerification) return;
     const candidates = peers.filter(({ node }) => !spared.includes(node));
     const slot = this.queue.next(this.now, candidates, this.slots);
     if (slot === null) return;
@@ -178,12 +178,12 @@ export class TransferSource implements ResyncHost {
   }
 
   private whyNotVerify(request: FirstLaneRequest): string | null {
-    if (!this.facts.able) return "the primary's guest does not run now";
+    if (!this.facts.canBeSource) return "the primary's guest does not run now";
     if (this.sessions.some(({ kind }) => kind === 'verify')) return 'another verification runs';
     if (isBlocked(request, this.resyncs)) return 'a state transfer runs';
     const facts = this.facts.peers.find(({ node }) => node === request.peer);
     if (facts === undefined || !facts.reachable) return 'the replica is unreachable';
-    if (!facts.whole) return 'its guest is not consistent';
+    if (!facts.upToDate) return 'its guest is not consistent';
     return this.numbers.verify < sessionsPerView ? null : 'there were too many in this view';
   }
 

@@ -197,7 +197,7 @@ export interface TargetSetting {
 export interface SourceFacts {
   readonly view: View;
   /** This replica can be a source: it is the primary of `view`, and its guest is running and not passive. */
-  readonly able: boolean;
+  readonly canBeSource: boolean;
   /** The local guest is running and no resync is replacing it, whether or not this replica leads. */
   readonly runs?: boolean;
   /** No resync may start with one of these members as its target. */

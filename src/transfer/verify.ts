@@ -11,7 +11,7 @@
 import { noGrant } from '../wire/session-mail.js';
 import type { MessageOf } from '../wire/session-mail.js';
 import type { View } from '../wire/viewstamp.js';
-import { sourceNoMore, SourceSession, TargetSession } from './session.js';
+import { whyNoLongerSource, SourceSession, TargetSession } from './session.js';
 import type { Session } from './session.js';
 import type { Answer, TargetFacts, VerifyFindings, VerifyStep } from './types.js';
 
@@ -54,10 +54,10 @@ export class VerifySource extends SourceSession<'syncing' | 'taking' | 'resuming
   }
 
   tick(): void {
-    const { able, view } = this.host.facts;
-    if (!able || view !== this.view) return this.end(sourceNoMore);
-    const { reachable = false, whole = false } = this.target ?? {};
-    this.supervise(reachable, whole ? null : "the target's guest is no longer consistent");
+    const { canBeSource, view } = this.host.facts;
+    if (!canBeSource || view !== this.view) return this.end(whyNoLongerSource);
+    const { reachable = false, upToDate = false } = this.target ?? {};
+    this.supervise(reachable, upToDate ? null : "the target's guest is no longer consistent");
   }
 
   protected onAnswer(answer: Answer): void {

@@ -142,13 +142,13 @@ export class Primary {
         ...plainPeer,
         node,
         reachable: !away.includes(node),
-        ready: op > 0,
-        whole: op > 0,
+        running: op > 0,
+        upToDate: op > 0,
         syncOp: op,
         passive,
       };
     });
-    const backups = peers.map(({ node, reachable, ready }) => {
+    const backups = peers.map(({ node, reachable, running: ready }) => {
       const available = reachable && (ready || this.sessions.has(node)) && !failing.includes(node);
       return { node, availability: available ? 'available' : 'failed' } as const;
     });

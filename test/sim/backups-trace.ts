@@ -95,7 +95,10 @@ class ViewRecorder {
     const { peers, progress, unlogged } = this.facts;
     if (transition === 'inherit') {
       this.add('unlogged', Number(unlogged));
-      this.add(peers.some(({ node, whole }) => node === peer && whole) ? 'has-guest' : 'no-guest', peer);
+      this.add(
+        peers.some(({ node, upToDate: whole }) => node === peer && whole) ? 'has-guest' : 'no-guest',
+        peer,
+      );
     } else if (transition === 'resume') {
       this.add(hasMember(progress.stream.continued, peer) ? 'has-guest' : 'no-guest', peer);
     } else if (transition === 'rejoin') {

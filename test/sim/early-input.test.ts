@@ -71,7 +71,7 @@ void t.test(
     const inSync = (): boolean => life.whole() && setOf(life.primary()!)?.members.length === 3;
     await until('all are in sync', inSync);
     // A new primary never inherits the guest that has booted.
-    void life.primary()!.engine!.transfer(null);
+    void life.primary()!.engine!.transferLeadership(null);
     await until(
       'and again under another primary',
       () => inSync() && syncOpOf(life.primary()!) > 0 && setOf(life.primary()!)!.view > 1,
@@ -87,7 +87,7 @@ void t.test(
     const [second, guest] = [life.primary()!, syncOpOf(first)];
     await until('it follows', () => world.progress(second).acked[first.id] !== null);
     await life.pass(bounds.tickMs);
-    void second.engine!.transfer(first.id);
+    void second.engine!.transferLeadership(first.id);
     await until('it leads again', () => isPrimary(first));
     t.equal(syncOpOf(first), guest, 'with the guest that it had');
 

@@ -3,7 +3,7 @@ import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 
 export function checkParts({ vm }: ReplicaEngine, self: number, gateOpen: boolean): void {
-  const { guest, transfer } = vm;
+  const { guest, sessions: transfer } = vm;
   const { phase } = guest.state;
   const receives = transfer.receiving !== null;
   assert(!receives || transfer.sending === null, 'a guest is the source and the target of resyncs');

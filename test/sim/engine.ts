@@ -128,7 +128,7 @@ export function makeEngine(
         node.timing = { ...node.timing, ...timing };
         node.durability = durability;
       },
-      logIsForced: async () => {
+      markLogFsynced: async () => {
         await world.writeDirectory(node, replacedFile);
         node.unforced = false;
       },
@@ -144,7 +144,7 @@ export function makeEngine(
         keepMembership(world, node, next);
       },
       announce: (event) => world.log(`${id} announces ${event.type}`),
-      speaks: () => formats.protocol.newest,
+      protocolOf: () => formats.protocol.newest,
       decided: ({ decision }) => {
         world.decisions[decision]++;
         if (decision === 'boot') world.bootsAnew();
@@ -324,7 +324,7 @@ export async function sync(
 }
 
 export async function verify(primary: SimNode, to: NodeId): Promise<VerifyRecord | null> {
-  const outcome = await engineOf(primary).vm.transfer.verify(to);
+  const outcome = await engineOf(primary).vm.sessions.verify(to);
   return outcome !== null && 'findings' in outcome ? outcome : null;
 }
 
@@ -348,7 +348,7 @@ export async function growDisk(primary: SimNode, sizeMiB: number): Promise<boole
 
 export async function replaceMember(primary: SimNode, node: NodeId, incarnation: number): Promise<boolean> {
   const { vm, core } = engineOf(primary);
-  if (vm.roster.isHeard(node) || !vm.admin.isReplaceable(node)) return false;
+  if (vm.roster.isReachable(node) || !vm.admin.isReplaceable(node)) return false;
   const host = { node, incarnation, address: `host${node}`, port: 1, ssh: null };
   return (await vm.record.commit({ hosts: [host] }, core.status.view)) === 'done';
 }
@@ -372,5 +372,5 @@ export async function leave(node: SimNode, keepsGuest = false): Promise<() => Pr
 
 /** `falcon boot`. Returns why it was refused, or null. */
 export function boot(primary: SimNode, from: NodeId | null): string | null {
-  return engineOf(primary).vm.giveUp(awaited(primary), from);
+  return engineOf(primary).vm.discardMembers(awaited(primary), from);
 }

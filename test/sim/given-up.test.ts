@@ -60,9 +60,13 @@ void t.test('falcon boot ends the wait', async (t) => {
     const { engine, id } = leader()!;
     leaders.add(id === left.id ? 'with the guest' : 'without one');
     t.match(engine?.vm.admin.status.bootWait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
-    t.match(engine?.vm.giveUp([lost.id], empty.id), 'no reachable guest', 'nobody goes on from nothing');
+    t.match(
+      engine?.vm.discardMembers([lost.id], empty.id),
+      'no reachable guest',
+      'nobody goes on from nothing',
+    );
     checkers.giveUp(lost.id);
-    t.equal(engine?.vm.giveUp([lost.id], seed % 2 === 0 ? left.id : null), null);
+    t.equal(engine?.vm.discardMembers([lost.id], seed % 2 === 0 ? left.id : null), null);
     t.ok(await until(() => serving() === left), 'the guest that is left speaks');
     if (!t.passing()) return t.comment(world.trace.slice(-60).join('\n'));
     world.close();

@@ -264,7 +264,7 @@ export class SimGuest implements GuestRunner {
     });
   }
 
-  mayGiveUp(): Promise<void> {
+  setFreezeOnMemoryError(): Promise<void> {
     return Promise.resolve();
   }
 

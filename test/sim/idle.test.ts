@@ -121,7 +121,7 @@ whenAsleep('what happens between two ticks is judged by the latest signs of life
   return !(await drill.pass(400, () => {
     vm.react();
     const since = drill.world.localNs(primary) / 1e6 - 100;
-    return !drill.backups.every(({ id }) => peers.isHeard(id, since));
+    return !drill.backups.every(({ id }) => peers.isActiveSince(id, since));
   }));
 });
 

@@ -24,7 +24,7 @@ for (const [ending, count] of Object.entries(seeds)) {
       t.ok(await until(() => (sessionsOf(source)?.sending?.rounds ?? 0) >= 2), 'one round has arrived');
       const { ramPath } = target.guest!;
 
-      if (ending === 'hands over') void source.engine!.transfer(next.id);
+      if (ending === 'hands over') void source.engine!.transferLeadership(next.id);
       else world.kill(source, true);
       if (ending === 'dies while the next stalls') {
         world.setFaults(next, { eventLoopHangs: true });

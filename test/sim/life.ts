@@ -93,7 +93,7 @@ export class Life {
     switch (random.below(5)) {
       case 0:
         world.log(`transfer from ${primary.id}`);
-        void primary.engine?.transfer(null);
+        void primary.engine?.transferLeadership(null);
         return;
       case 1:
         world.log(`pause ${node.id}`);

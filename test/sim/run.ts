@@ -312,7 +312,9 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
       if (primary === undefined) return 0;
       const to = random.chance(0.5) ? null : random.pick(world.nodes).id;
       world.log(`transfer from ${primary.id} to ${to ?? 'any'}`);
-      void primary.engine?.transfer(to).then(({ ok, reason }) => world.log(`transfer: ${ok} ${reason}`));
+      void primary.engine
+        ?.transferLeadership(to)
+        .then(({ ok, reason }) => world.log(`transfer: ${ok} ${reason}`));
       return 0;
     }
     case 9:

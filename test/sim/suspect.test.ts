@@ -22,7 +22,7 @@ void t.test('a copy that is asked for, and one that runs', async (t) => {
     t.ok(await pass(5000, () => primary() !== undefined), 'all have a guest');
     const leader = primary()!;
     const { engine } = leader;
-    const sending = (): boolean => engine?.vm.transfer.sending != null;
+    const sending = (): boolean => engine?.vm.sessions.sending != null;
     const [other] = world.nodes.filter(({ id }) => id !== leader.id);
     const before = syncOpOf(other!);
     const copied = engine?.vm.sync(other!.id);

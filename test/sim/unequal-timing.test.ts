@@ -53,7 +53,7 @@ for (let seed = 1; seed <= shareOf(4); seed++) {
     world.start(odd);
     await serve(1000);
     // Its gate would stay open for long after the others have elected another primary.
-    const asked = world.nodes[lead()]?.engine?.transfer(odd.id);
+    const asked = world.nodes[lead()]?.engine?.transferLeadership(odd.id);
     await serve(200);
     t.match(await asked, { ok: false }, 'leadership is not handed to it');
     await cutLeaders();

@@ -1,7 +1,7 @@
 /** When guests are booted and when input is let in: the rules one by one, and that no state waits for ever. */
 import t from 'tap';
 
-import { BootRests, decideBoot } from '../../src/guest/boot-policy.js';
+import { BootBackOff, decideBoot } from '../../src/guest/boot-policy.js';
 import type { BootFacts, BootPolicyOptions } from '../../src/guest/boot-policy.js';
 import { Random } from '../../src/lib/random.js';
 import {
@@ -40,7 +40,7 @@ function facts(changes: Partial<BootFacts>): BootFacts {
     peersCanRun: 2,
     lastBootOp: 0,
     bootProposed: false,
-    restUntil: 0,
+    backOffUntil: 0,
     quorumReadyAt: null,
     ...changes,
   };
@@ -75,7 +75,7 @@ void t.test('clients do not wait for copies of the guest', (t) => {
 void t.test('all guests are gone', (t) => {
   const gone = facts({ lastBootOp: 5 });
   t.equal(decideBoot(gone, options).boot, true, 'all have said so');
-  t.match(decideBoot({ ...gone, restUntil: 1001 }, options), { boot: false }, 'they ended soon');
+  t.match(decideBoot({ ...gone, backOffUntil: 1001 }, options), { boot: false }, 'they ended soon');
   const cut = { ...gone, peers: [none], bootsHere: false, now: 1e9 };
   t.match(decideBoot(cut, options), { boot: false }, 'out of reach is not gone, however long');
   const witness = { ...gone, selfCanRun: false };
@@ -85,7 +85,7 @@ void t.test('all guests are gone', (t) => {
 });
 
 void t.test('guests that end soon after each boot rest longer and longer', (t) => {
-  const rests = new BootRests(options);
+  const rests = new BootBackOff(options);
   const boots = [0];
   rests.booted(0);
   while (boots.at(-1)! < 10_000) {
@@ -93,9 +93,9 @@ void t.test('guests that end soon after each boot rest longer and longer', (t) =
     rests.booted(boots.at(-1)!);
   }
   t.same(boots.slice(0, 7), [0, 100, 300, 700, 1500, 2500, 3500]);
-  t.equal(rests.row, boots.length - 1);
+  t.equal(rests.quickBoots, boots.length - 1);
   rests.booted(boots.at(-1)! + 5000);
-  t.equal(rests.row, 0, 'one that lived for a while is no such');
+  t.equal(rests.quickBoots, 0, 'one that lived for a while is no such');
   t.end();
 });
 

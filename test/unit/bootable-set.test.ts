@@ -4,7 +4,7 @@ import t from 'tap';
 import { diskOrigin, learnNote } from '../../src/guest/disk-origin.js';
 import { BootableSets, keepsBootableAt } from '../../src/guest/bootable-set.js';
 import type { BootableSet, LoggedEntry } from '../../src/guest/bootable-set.js';
-import { countAfterHalt, countOnWord, encodeInSync } from '../../src/guest/in-sync.js';
+import { countAfterHalt, countOnOperatorChoice, encodeInSync } from '../../src/guest/in-sync.js';
 import type { InSyncEntry } from '../../src/guest/in-sync.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import type { DiskNote } from '../../src/ports/disk-notes.js';
@@ -36,7 +36,7 @@ void t.test('the set is that of the last in-sync entry, if it is bootable', asyn
   t.same(after(all, bootable(9, [0, 2])).current, { op: 9, members: [0, 2], halted: false });
   const notBootable = {
     'without the mark': inSync(9, { members: [0, 1], count: 2 }),
-    "an operator's choice": inSync(9, { members: [1], count: countOnWord }),
+    "an operator's choice": inSync(9, { members: [1], count: countOnOperatorChoice }),
     malformed: { ...all, op: 9, payload: new Uint8Array(3) },
   };
   for (const [name, entry] of Object.entries(notBootable))

@@ -214,7 +214,7 @@ t.test("an operator's word", async (t) => {
   await stored();
   t.match(members.records[1]!.choose(2, 3), /not consistent/);
   members.notes[2]!.at = 9000;
-  await members.records[2]!.level();
+  await members.records[2]!.markInSync();
   await stored();
   t.equal(members.notes[2]!.note.levelAt, 9000);
   t.equal(members.records[1]!.choose(2, 3), null);
@@ -322,10 +322,10 @@ t.test('a claim counts once it is stored, and damage at once', async (t) => {
   record.invalidate();
   t.equal(record.content, 'partial');
   const places = [{ name: 'a', path: 'a', beside: 'a.copy', bytes: 0, bus: 'virtio-blk' } as const];
-  t.same(record.toFill(places), places, 'nothing is written in place yet');
-  t.ok(await record.beginFill());
-  t.same([record.isKnown(1), record.toFill(places)[0]!.beside], [true, '']);
-  const levelled = record.level();
+  t.same(record.placesForInitialSync(places), places, 'nothing is written in place yet');
+  t.ok(await record.beginInitialSync());
+  t.same([record.isKnown(1), record.placesForInitialSync(places)[0]!.beside], [true, '']);
+  const levelled = record.markInSync();
   t.equal(record.content, 'partial');
   t.same([await levelled, record.content], [true, 'whole']);
 });

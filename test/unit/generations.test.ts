@@ -56,7 +56,7 @@ void t.test('passive backups follow the generations that the primary makes of an
   t.ok(primary.generations.extend(() => 9));
   // The next epoch overtakes the mail, and reaches one of them only.
   b.write(5, 2);
-  for (const { generations } of [b, c]) generations.name(primary.generations.lineage);
+  for (const { generations } of [b, c]) generations.assignGeneration(primary.generations.lineage);
   t.same(c.stored().resync(b.stored(), 3), [5]);
 });
 
@@ -72,7 +72,7 @@ void t.test('a new primary that continues the stream forks the lineage at its fi
   for (const member of [primary, backup]) member.write(3, 1);
   backup.generations.mark();
   t.ok(primary.generations.extend(() => 9));
-  backup.generations.name(primary.generations.lineage);
+  backup.generations.assignGeneration(primary.generations.lineage);
   t.same(backup.stored().resync(primary.stored(), 3), []);
   t.same(backup.stored().resync(old.stored(), 4), [3, 7]);
 });

@@ -33,7 +33,7 @@ class Bench {
         now: () => this.now,
         leads: () => false,
         entered: nothing,
-        stir: () => void this.stirs++,
+        requestTick: () => void this.stirs++,
         panicked: nothing,
         memoryFailed: nothing,
         mark: nothing,

@@ -156,8 +156,8 @@ class Bench {
         plane,
         store: { write: () => Promise.resolve() },
         keepSafety: () => Promise.resolve(),
-        logIsForced: () => Promise.resolve(),
-        speaks: () => 0,
+        markLogFsynced: () => Promise.resolve(),
+        protocolOf: () => 0,
         decided: () => undefined,
         announce: () => undefined,
         keepRecord: () => Promise.resolve(),
@@ -362,7 +362,7 @@ void t.test('changes that may have been collected and lost are counted against n
   bench.told.length = 0;
   // This one leads now, and fills member 2.
   bench.engine.onPeerUp(2, none, none);
-  const peers = [{ node: 2, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
+  const peers = [{ node: 2, reachable: true, running: true, upToDate: false, ...plainPeer, syncOp: 0 }];
   bench.engine.vm['parts'].transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   const session = sessionId(view, 1);
   bench.events({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
@@ -374,7 +374,7 @@ void t.test('changes that may have been collected and lost are counted against n
     bytes: Uint8Array.from([mailTags.transfer, ...accept]),
   });
   for (let i = 0; i < 20; i++) await nextTurn();
-  t.match(bench.engine.vm.transfer.records.at(-1), { ok: false, peer: 2 });
+  t.match(bench.engine.vm.sessions.records.at(-1), { ok: false, peer: 2 });
   t.ok(bench.told.includes('transferForget null'), 'nor against the common point with member 0');
 });
 

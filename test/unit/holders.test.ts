@@ -29,27 +29,27 @@ const may = (holders: Holders): number[] => [0, 1, 2, 3].filter((member) => hold
 void t.test('in a new cluster nobody has one until the log gives it', (t) => {
   const holders = seenFrom(0);
   t.same(may(holders), []);
-  holders.told(boot(2, 'clone'), 1);
+  holders.onEntry(boot(2, 'clone'), 1);
   t.same(may(holders), [1], 'who led booted it');
-  holders.told(sync(8, 1, 0, firstVerification + 1), 1);
-  holders.told(sync(9, 1, 2), 1);
+  holders.onEntry(sync(8, 1, 0, firstVerification + 1), 1);
+  holders.onEntry(sync(9, 1, 2), 1);
   t.same(may(holders), [1, 2], 'and made a copy');
   t.end();
 });
 
 void t.test('a word counts as of what had been taken', (t) => {
   const holders = seenFrom(0);
-  holders.told(boot(2, 'clone'), 1);
-  holders.told(sync(9, 1, 2), 1);
-  holders.said(2, { ...noGuest, asOf: 8 });
+  holders.onEntry(boot(2, 'clone'), 1);
+  holders.onEntry(sync(9, 1, 2), 1);
+  holders.onReport(2, { ...noGuest, asOf: 8 });
   t.same(may(holders), [1, 2], 'the copy was made later');
-  holders.said(2, { ...noGuest, asOf: 9, phase: 'receiving' });
+  holders.onReport(2, { ...noGuest, asOf: 9, phase: 'receiving' });
   t.same(may(holders), [1, 2], 'it is being loaded');
-  holders.said(2, { ...noGuest, asOf: 9 });
+  holders.onReport(2, { ...noGuest, asOf: 9 });
   t.same(may(holders), [1]);
-  holders.said(2, { ...noGuest, asOf: 3 });
+  holders.onReport(2, { ...noGuest, asOf: 3 });
   t.same(may(holders), [1], 'a late word takes nothing back');
-  holders.told(sync(12, 1, 2), 1);
+  holders.onEntry(sync(12, 1, 2), 1);
   t.same(may(holders), [1, 2], 'another copy was made');
   t.end();
 });
@@ -61,10 +61,10 @@ void t.test('whoever has just started knows nothing of what its log gave', (t) =
   t.equal(holders.asOf(30), 20, 'it has no guest as of there');
   t.equal(holders.asOf(10), 10, 'where it is committed');
   t.same(may(holders), [1, 2]);
-  holders.said(1, { ...noGuest, asOf: 19 });
+  holders.onReport(1, { ...noGuest, asOf: 19 });
   t.same(may(holders), [1, 2]);
-  holders.told({ kind: entryKinds.viewStart, op: 21, payload: none }, 0);
-  holders.said(1, { ...noGuest, asOf: 21 });
+  holders.onEntry({ kind: entryKinds.viewStart, op: 21, payload: none }, 0);
+  holders.onReport(1, { ...noGuest, asOf: 21 });
   t.same(may(holders), [2]);
   t.end();
 });
@@ -76,8 +76,8 @@ void t.test('entries that are cut off come again, and entries that are passed ov
   cut.follows(18, false);
   t.equal(cut.asOf(20), 15);
   const anew = seenFrom(0);
-  anew.told(boot(2, 'clone'), 1);
-  anew.said(2, { ...noGuest, asOf: 2 });
+  anew.onEntry(boot(2, 'clone'), 1);
+  anew.onReport(2, { ...noGuest, asOf: 2 });
   anew.follows(100, true);
   t.equal(anew.asOf(100), 100);
   t.same(may(anew), [1, 2], 'anybody may have been made a copy there');
@@ -86,20 +86,20 @@ void t.test('entries that are cut off come again, and entries that are passed ov
 
 void t.test('a boot ends what was before it', (t) => {
   const holders = seenFrom(20);
-  holders.told(boot(30, 'clone'), 0);
+  holders.onEntry(boot(30, 'clone'), 0);
   t.same(may(holders), [], 'of the others nobody has the new one');
-  holders.told(boot(31, 'each'), 0);
+  holders.onEntry(boot(31, 'each'), 0);
   t.same(may(holders), [1, 2]);
-  holders.told(boot(32, 'clone'), null);
+  holders.onEntry(boot(32, 'clone'), null);
   t.same(may(holders), [1, 2], 'nobody knows who led');
   t.end();
 });
 
 void t.test("an operator's word is of what there was", (t) => {
   const holders = seenFrom(20);
-  holders.giveUp(1);
+  holders.assumeNoGuest(1);
   t.same(may(holders), [2]);
-  holders.told(sync(25, 2, 1), 2);
+  holders.onEntry(sync(25, 2, 1), 2);
   t.same(may(holders), [1, 2]);
   t.end();
 });

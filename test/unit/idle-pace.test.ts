@@ -120,7 +120,7 @@ void t.test('a tick that comes long after the data plane has ended a sleep was s
 void t.test('mail ends a low-load period and brings a survey, but leaves the slow rate', (t) => {
   const pace = underLowLoad(t);
   restOf(pace, 1000, { leaseMs: 160 });
-  pace.stir();
+  pace.requestTick();
   t.same([pace.restMs, pace.isDue(1001, quiet, false), restOf(pace, 1001, { leaseMs: 160 })], [0, true, 50]);
   t.end();
 });

@@ -38,7 +38,7 @@ function drive(core: TransferSource | TransferTarget) {
 
 function offering(): ReturnType<typeof drive> {
   const source = sourceWith();
-  source.step({ type: 'tick', now: 0, view: 1, able: false, peers: [] }, []);
+  source.step({ type: 'tick', now: 0, view: 1, canBeSource: false, peers: [] }, []);
   source.step({ type: 'request', now: 0, peer: 1, cause: 'last-sync' }, []);
   source.step({ type: 'opened', now: 0, session, inbox }, []);
   return drive(source);
@@ -95,8 +95,8 @@ t.test('the target waits, refuses, or aborts for a newer offer', (t) => {
 });
 
 t.test('a session that would share a lane breaks an invariant', (t) => {
-  const peers = [{ node: 1, reachable: true, ready: false, whole: false, ...plainPeer, syncOp: 0 }];
-  const tick = { type: 'tick', now: 0, view: 1, able: true, peers } as const;
+  const peers = [{ node: 1, reachable: true, running: false, upToDate: false, ...plainPeer, syncOp: 0 }];
+  const tick = { type: 'tick', now: 0, view: 1, canBeSource: true, peers } as const;
   const source = sourceWith();
   source.step(tick, []);
   t.throws(

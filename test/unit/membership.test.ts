@@ -21,7 +21,7 @@ import {
 } from '../../src/consensus/membership.js';
 import type { MemberChange } from '../../src/consensus/membership.js';
 import { Memory } from '../../src/daemon/state/remembered.js';
-import { removalObstacle, throughout } from '../../src/guest/member-changes.js';
+import { removalObstacle, verdictDuringChange } from '../../src/guest/member-changes.js';
 import type { MemberStanding, Verdict } from '../../src/guest/verdict.js';
 import { isMembership } from '../../src/wire/membership.js';
 import type { Membership } from '../../src/wire/membership.js';
@@ -157,17 +157,17 @@ function verdictOf(tolerated: number, ...standings: MemberStanding[]): Verdict<n
 
 void t.test('during a change the verdict holds under the membership before and after', (t) => {
   const five = verdictOf(2, 'in-sync', 'in-sync', 'in-sync', 'in-sync', 'in-sync');
-  t.equal(throughout(five, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [] }).tolerated, 1);
+  t.equal(verdictDuringChange(five, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [] }).tolerated, 1);
   const healthy = verdictOf(1, 'in-sync', 'in-sync', 'in-sync');
-  t.equal(throughout(healthy, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [3] }).tolerated, 1);
+  t.equal(verdictDuringChange(healthy, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [3] }).tolerated, 1);
   t.equal(
-    throughout(healthy, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [] }).tolerated,
+    verdictDuringChange(healthy, 0, { electorates: [[0, 1, 2, 3]], caughtUp: [] }).tolerated,
     0,
     'the learner died',
   );
-  const lagging = throughout(healthy, 0, { electorates: [[0, 1]], caughtUp: [] });
+  const lagging = verdictDuringChange(healthy, 0, { electorates: [[0, 1]], caughtUp: [] });
   t.match(lagging, { tolerated: 0, membershipChanging: true }, 'a member has not stored the third voter');
-  t.same(throughout(healthy, 0, { electorates: [[0, 1, 2]], caughtUp: [] }), healthy);
+  t.same(verdictDuringChange(healthy, 0, { electorates: [[0, 1, 2]], caughtUp: [] }), healthy);
   t.end();
 });
 

@@ -27,15 +27,15 @@ function resyncSlow(
   const peers = [fast, slow].map((node) => ({
     ...plainPeer,
     node,
-    ready: true,
-    whole: true,
+    running: true,
+    upToDate: true,
     syncOp: 17,
     reachable: node === slow || fastIsReachable,
   }));
-  source.step({ type: 'tick', now, view: 1, able: true, peers }, effects);
+  source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, effects);
   source.queue.lagged({ peer: slow, lane: 0, reason: 'asked' }, 1000);
   step({ type: 'request', peer: slow, cause: cause });
-  step({ type: 'tick', view: 1, able: true, peers });
+  step({ type: 'tick', view: 1, canBeSource: true, peers });
   const { session } = source.running[0]!;
   step({ type: 'opened', session, inbox: none });
   step({
@@ -70,13 +70,13 @@ void t.test('a link that has just turned slow is noticed during the first round'
     node,
     anyLane: true,
     reachable: true,
-    ready: true,
-    whole: true,
+    running: true,
+    upToDate: true,
     syncOp: 17,
   }));
   const pass = (ms: number): void => {
     now += ms;
-    step({ type: 'tick', view: 1, able: true, peers });
+    step({ type: 'tick', view: 1, canBeSource: true, peers });
   };
   const begin = (peer: number): number => {
     step({ type: 'request', peer, cause: 'output' });

@@ -11,10 +11,10 @@ function watch(
   peers: Peers,
   from: number,
   until: number,
-  progress: (now: number) => Parameters<Peers['silent']>[2],
+  progress: (now: number) => Parameters<Peers['findStuck']>[2],
 ): number[] {
   let silent: number[] = [];
-  for (let now = from; now <= until; now += tickMs) silent = peers.silent(now, silenceMs, progress(now));
+  for (let now = from; now <= until; now += tickMs) silent = peers.findStuck(now, silenceMs, progress(now));
   return silent;
 }
 
@@ -32,7 +32,7 @@ void t.test('heartbeats of the primary come, its mail does not', (t) => {
     [1],
     'and the quiet one is left alone',
   );
-  peers.mail(1, silenceMs + 2 * tickMs);
+  peers.recordMessage(1, silenceMs + 2 * tickMs);
   t.same(watch(peers, silenceMs + 3 * tickMs, silenceMs + 3 * tickMs, heard), [], 'one word is enough');
   t.end();
 });
@@ -66,7 +66,7 @@ void t.test('committed entries do not reach a backup whose mail comes', (t) => {
   const peers = new Peers();
   peers.up(1, 0);
   const stuck = (now: number): typeof none => {
-    peers.mail(1, now);
+    peers.recordMessage(1, now);
     return { ...none, acked: [null, 7, null] as never, commitOp: 8 };
   };
   t.same(watch(peers, 0, silenceMs, stuck), []);
@@ -91,7 +91,7 @@ void t.test('this process stood still: nobody is blamed for it', (t) => {
   peers.up(1, 0);
   const heard = (now: number): typeof none => ({ ...none, heard: { view: 1, from: 1, at: now } as never });
   t.same(watch(peers, 0, 100, heard), []);
-  t.same(peers.silent(10_000, silenceMs, heard(10_000)), []);
+  t.same(peers.findStuck(10_000, silenceMs, heard(10_000)), []);
   peers.down(1, { code: 'FABRIC_DOWN', detail: '', at: 10_000 });
   t.same(watch(peers, 10_005, 20_000, heard), [], 'nor one that is not connected');
   t.end();
@@ -101,8 +101,8 @@ void t.test('this process stood still: nobody is blamed for it', (t) => {
 function settle(peers: Peers, from: number, until: number, wordsAt: (now: number) => number): unknown[] {
   const found: unknown[] = [];
   for (let now = from; now <= until; now += tickMs) {
-    peers.silent(now, silenceMs, { ...none, wordsAt: [null, wordsAt(now), null] as never });
-    found.push(...peers.settleDoubts(now, 40, 300).map(([peer, lives]) => ({ peer, lives, now })));
+    peers.findStuck(now, silenceMs, { ...none, wordsAt: [null, wordsAt(now), null] as never });
+    found.push(...peers.resolveSuspicions(now, 40, 300).map(([peer, lives]) => ({ peer, lives, now })));
   }
   return found;
 }
@@ -115,8 +115,8 @@ void t.test('the bootstrap has lost a peer: the fabric tells whether it lives', 
     [],
     'nobody asks while there is no doubt',
   );
-  t.ok(peers.doubt(1, 1000));
-  t.notOk(peers.doubt(2, 1000), 'one that is not connected');
+  t.ok(peers.suspect(1, 1000));
+  t.notOk(peers.suspect(2, 1000), 'one that is not connected');
   t.same(
     settle(peers, 1005, 1500, (now) => now),
     [{ peer: 1, lives: true, now: 1045 }],
@@ -133,7 +133,7 @@ void t.test('the bootstrap has lost a peer: the fabric tells whether it lives', 
     [{ peer: 1, lives: true, now: 2505 }],
     'it speaks again',
   );
-  t.ok(peers.trust(1));
+  t.ok(peers.clearSuspicion(1));
   t.same(
     settle(peers, 3005, 5000, () => 3000),
     [],
@@ -146,7 +146,7 @@ void t.test('this process stood still while a peer was in doubt', (t) => {
   const peers = new Peers();
   peers.up(1, 0);
   settle(peers, 0, 1000, (now) => now);
-  peers.doubt(1, 1000);
+  peers.suspect(1, 1000);
   t.same(
     settle(peers, 2000, 2200, () => 1000),
     [],

@@ -89,11 +89,11 @@ t.test('routine checkpoints and repeated resyncs do not flood the journal', (t) 
 
 t.test('the journal names the caller of a resync', (t) => {
   const bench = new Bench();
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
   for (const cause of ['output', 'operator', 'console', 'handover'] as const) {
     const source = sourceWith();
     const out: SessionEffect[] = [];
-    source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
     source.step({ type: 'request', now: 0, peer: 1, cause }, out);
     source.step({ type: 'peer-down', now: 1, peer: 1 }, out);
     const last = out.at(-1);

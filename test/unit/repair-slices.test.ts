@@ -24,10 +24,10 @@ const figures = {
 function repair(slices: number) {
   const source = sourceWith({ lineageFor: () => [[1, 1, 1]] });
   const out: SessionEffect[] = [];
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
   let now = 0;
   const tick = (suspected = false) =>
-    source.step({ type: 'tick', now: (now += 100), view: 1, able: true, peers, suspected }, out);
+    source.step({ type: 'tick', now: (now += 100), view: 1, canBeSource: true, peers, suspected }, out);
   tick();
   source.step({ type: 'request', now, peer: 1, cause: 'mended', from: slices }, out);
 

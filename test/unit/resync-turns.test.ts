@@ -127,7 +127,7 @@ void t.test('unprotected VMs whose resyncs cannot start do not starve a protecte
 
 void t.test('a resync that output or an operator waits for takes no turn', async (t) => {
   const causes: Cause[] = ['fill', 'spare', 'diverged', 'output', 'operator', 'checked', 'mended'];
-  const peer = { ...plainPeer, node: 1, reachable: true, ready: true, whole: false, syncOp: 1 };
+  const peer = { ...plainPeer, node: 1, reachable: true, running: true, upToDate: false, syncOp: 1 };
   const starting = (queued: 'unless-urgent' | 'unawaited'): Cause[] =>
     causes.filter((cause) => {
       const queue = new SessionQueue(transferOptions(0));

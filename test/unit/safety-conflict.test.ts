@@ -20,7 +20,7 @@ function stepWith(backupsLeaseMs: number) {
   const change = new SafetyChange(options as never, ports as never);
   const view = 1;
   const report = pack([view, true, ...encodeSafetyState(announced(backupsLeaseMs))]);
-  for (const backup of [1, 2]) change.onMail(backup, Uint8Array.of(mailTags.safety, ...report));
+  for (const backup of [1, 2]) change.onMessage(backup, Uint8Array.of(mailTags.safety, ...report));
   for (const now of [0, bounds.safetyChangeMs + 1]) change.tick(now, view, true);
   return decodeSafetyEntry(unpack(entries[0]!), 'disk')?.step;
 }

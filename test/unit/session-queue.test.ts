@@ -7,7 +7,7 @@ import { transferOptions } from '../../src/transfer/defaults.js';
 import { plainPeer } from '../support/peer-facts.js';
 
 const options = transferOptions(0);
-const peer = { ...plainPeer, node: 1, reachable: true, ready: true, whole: true, syncOp: 1 };
+const peer = { ...plainPeer, node: 1, reachable: true, running: true, upToDate: true, syncOp: 1 };
 
 /** Member 1 is out of sync again right after each resync. Returns how long the next one waits. */
 function again(queue: SessionQueue, clock: { now: number }, cause: 'spare' | 'diverged'): number {
@@ -37,7 +37,7 @@ void t.test('the first resync begins at once, the next ones wait, and calm is re
     clock.now += bounds.releaseRetryMs;
     t.equal(queue.choose([1], 'output', clock.now), 1, 'output does not wait for that');
     t.match(
-      queue.next(clock.now, [{ ...peer, whole: false }], []),
+      queue.next(clock.now, [{ ...peer, upToDate: false }], []),
       { reason: 'fill' },
       'nor does an initial sync',
     );
@@ -63,7 +63,7 @@ void t.test('the newest state is chosen first, and one that was asked in vain la
 
 void t.test('initial syncs run side by side, and leave a lane for output', async (t) => {
   const queue = new SessionQueue(options);
-  const peers = [1, 2, 3].map((node) => ({ ...peer, node, whole: false, anyLane: true }));
+  const peers = [1, 2, 3].map((node) => ({ ...peer, node, upToDate: false, anyLane: true }));
   const first = queue.next(0, peers, [])!;
   const running = [first, queue.next(0, peers, [first])!];
   t.match(running, [{ reason: 'fill' }, { reason: 'fill' }]);

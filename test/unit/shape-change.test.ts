@@ -31,7 +31,7 @@ t.test(
         log: () => undefined,
         stopped: () => false,
         latency: { ownMs: 0, slowestMs: 0 },
-        speaks: () => verdictProtocol,
+        protocolOf: () => verdictProtocol,
         keepRecord: () => Promise.resolve(),
       },
     );
@@ -52,7 +52,7 @@ t.test(
     await commit(Infinity);
     t.same([shape.order?.current, shape.pending], [small, large], 'nor is the new one applied on a minority');
 
-    record.onMail(1, Uint8Array.of(mailTags.record, 0, ...pack(record.current)));
+    record.onMessage(1, Uint8Array.of(mailTags.record, 0, ...pack(record.current)));
     t.ok(shape.precedesBoot(view));
     await commit();
     t.match(shape.order, { current: large, next: null });

@@ -84,8 +84,8 @@ class Bench {
         ),
         disks: null,
         imagesHaveRoom: () => true,
-        speaks: () => 10,
-        cutOff: () => this.told.push('cut off'),
+        protocolOf: () => 10,
+        dropConnection: () => this.told.push('cut off'),
         wantsPassive: () => false,
         primary: () => 1,
         disksSynced: () => undefined,
@@ -104,7 +104,9 @@ class Bench {
 
   tick(ms: number, whole = false, more: Partial<PeerFacts> = {}): void {
     this.now += ms;
-    const peers = [{ node: peer, reachable: true, ready: true, whole, ...plainPeer, syncOp: 0, ...more }];
+    const peers = [
+      { node: peer, reachable: true, running: true, upToDate: whole, ...plainPeer, syncOp: 0, ...more },
+    ];
     this.transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   }
 
@@ -113,7 +115,7 @@ class Bench {
     const { transfer } = this;
     this.tick(0);
     transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-    transfer.onMail(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
+    transfer.onMessage(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
     await this.settle();
     transfer.onPlaneEvent({ type: 'transfer-round', session, figures });
     await this.settle();
@@ -141,7 +143,7 @@ void t.test('the guest goes on only when nothing of a lost session is sent any m
   await bench.untilSent();
   t.ok(bench.told.includes('transferSend'), 'the state has been posted');
   bench.told.length = 0;
-  bench.transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
+  bench.transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
   await bench.settle();
   t.match(bench.told.slice(0, 2), ['cut off', 'transferSettle']);
   t.notOk(bench.told.includes('resume'), 'the data plane has not said that it is done');
@@ -182,7 +184,7 @@ void t.test('the rest of a verification begins when the guest has answered', asy
   transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
   await bench.settle();
   transfer.onPlaneEvent({ type: 'transfer-taken', session });
-  transfer.onMail(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
+  transfer.onMessage(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
   transfer.onPlaneEvent({ type: 'transfer-held', session, op: 5 });
   await bench.settle();
   bench.told.length = 0;
@@ -200,7 +202,7 @@ void t.test('a verification has its turn though copies are asked for all the tim
   bench.tick(0);
   const outcome = transfer.verify(peer);
   t.equal(transfer.find('verify', 'source'), null);
-  transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
+  transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
   void transfer.request(peer, 'operator');
   t.equal(transfer.sending, null, 'another copy lets it go first');
   bench.tick(bounds.tickMs, true);
@@ -229,7 +231,7 @@ void t.test('what was asked for counts though the session is over', async (t) =>
   const bench = new Bench();
   await bench.untilHeld();
   for (let i = 0; i < 20; i++) await Promise.resolve();
-  bench.transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
+  bench.transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
   await bench.settle();
   t.ok(bench.told.includes('transferCollected'), 'the changes are not lost');
   t.ok(
@@ -244,7 +246,7 @@ void t.test('a session that is lost before anything of its end was posted cuts n
   const { transfer } = bench;
   bench.tick(0);
   transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-  transfer.onMail(peer, mail({ type: 'refuse', session, reason: 'no guest runs here' }));
+  transfer.onMessage(peer, mail({ type: 'refuse', session, reason: 'no guest runs here' }));
   await bench.settle();
   t.notOk(bench.told.includes('cut off'));
   t.ok(bench.told.includes('transferClose'));
@@ -316,7 +318,7 @@ void t.test('planted: a source that ignores a change of the disks does not open 
   bench.transfer.betweenSessions(nextTurn);
   bench.tick(0, true);
   const { source } = bench.transfer['cores'];
-  source.facts = { ...source.facts, able: true };
+  source.facts = { ...source.facts, canBeSource: true };
   t.throws(() => bench.transfer.ask(peer, 'operator'), /while the disks change/);
 });
 
@@ -329,7 +331,7 @@ void t.test('planted: a target that ignores an activation does not prepare its g
   transfer.target.guestFor = () => 'live';
   const guest = { machine: 'pc', ramBytes: 0, baseOp: 0, keep: true };
   const offer = mail({ type: 'offer', session, view, ...guest, key: transfer.options.key(), inbox: none });
-  t.throws(() => transfer.onMail(peer, offer), /being activated/);
+  t.throws(() => transfer.onMessage(peer, offer), /being activated/);
 });
 
 void t.test('planted: a last sync beside a running guest does not open', async (t) => {

@@ -1,11 +1,11 @@
 /** The parts of a take-over add up to the whole, whichever of its moments were seen. */
 import t from 'tap';
 
-import { TakeoverClock } from '../../src/engine/members/takeover-clock.js';
+import { FailoverClock } from '../../src/engine/members/failover-clock.js';
 
 void t.test('a whole take-over', (t) => {
-  const clock = new TakeoverClock();
-  clock.heard(100);
+  const clock = new FailoverClock();
+  clock.onHeartbeat(100);
   clock.candidate(150);
   clock.candidate(170);
   clock.leading(180);
@@ -16,10 +16,10 @@ void t.test('a whole take-over', (t) => {
 });
 
 void t.test('the old primary was heard again: the next one counts from there', (t) => {
-  const clock = new TakeoverClock();
-  clock.heard(100);
+  const clock = new FailoverClock();
+  clock.onHeartbeat(100);
   clock.candidate(150);
-  clock.heard(200);
+  clock.onHeartbeat(200);
   clock.suspect(true, 230);
   clock.candidate(260);
   clock.leading(265);
@@ -30,7 +30,7 @@ void t.test('the old primary was heard again: the next one counts from there', (
 });
 
 void t.test('a first primary has nobody to have heard', (t) => {
-  const clock = new TakeoverClock();
+  const clock = new FailoverClock();
   clock.leading(10);
   clock.caughtUp(5000);
   clock.gateOpened(1, 5001);

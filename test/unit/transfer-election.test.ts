@@ -16,8 +16,8 @@ const figures = {
   ...{ pages: 10, equal: 0, sent: 10, partial: 0, found: 0, bytes: 40_960, overheadBytes: 0 },
   ...{ digestNs: 1, waitNs: 1, refineNs: 1, moveNs: 1 },
 };
-const withoutGuest = { node: 1, reachable: true, ready: false, whole: false, syncOp: 0, ...plainPeer };
-const unled = { view: 2, able: false };
+const withoutGuest = { node: 1, reachable: true, running: false, upToDate: false, syncOp: 0, ...plainPeer };
+const unled = { view: 2, canBeSource: false };
 const reelected = { view: 2 };
 
 type Tick = Partial<Extract<SourceEvent, { type: 'tick' }>>;
@@ -37,7 +37,7 @@ class Source {
     const source = new Source(peer);
     const now = 0;
     source.tick(0);
-    if (peer.whole === true) source.step({ type: 'request', now, peer: 1, cause: 'operator' });
+    if (peer.upToDate === true) source.step({ type: 'request', now, peer: 1, cause: 'operator' });
     source.step({ type: 'opened', now, session, inbox: none });
     const message = { type: 'accept', session, based: false, inbox: none, ram: none } as const;
     source.step({ type: 'mail', now, from: 1, message });
@@ -51,7 +51,15 @@ class Source {
 
   tick(ms: number, facts: Tick = {}): string[] {
     const now = (this.now += ms);
-    return this.step({ type: 'tick', now, view: 1, able: true, runs: true, peers: [this.peer], ...facts });
+    return this.step({
+      type: 'tick',
+      now,
+      view: 1,
+      canBeSource: true,
+      runs: true,
+      peers: [this.peer],
+      ...facts,
+    });
   }
 
   roundDone(): string[] {
@@ -111,7 +119,7 @@ void t.test('the source aborts after too long without leadership, counted per el
 void t.test('the source aborts at once what cannot continue without leadership', async (t) => {
   t.same(Source.copying().tick(10, { ...unled, runs: false }), sourceAborts, 'its guest is gone');
 
-  const checkpoint = Source.copying({ ready: true, whole: true });
+  const checkpoint = Source.copying({ running: true, upToDate: true });
   t.equal(checkpoint.phase, 'copying');
   t.same(checkpoint.tick(10, unled), sourceAborts, 'a checkpoint pauses the guest of its target');
 

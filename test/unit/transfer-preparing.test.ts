@@ -10,7 +10,7 @@ import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
 const { offerWaitMs, offerRetryMs } = transferOptions(0);
-const peers = [{ ...plainPeer, node: 1, reachable: true, ready: false, whole: false, syncOp: 0 }];
+const peers = [{ ...plainPeer, node: 1, reachable: true, running: false, upToDate: false, syncOp: 0 }];
 
 /** When the first session ends whose target never finishes preparing. */
 function abortedAt(reservesMs: number): number {
@@ -26,11 +26,11 @@ function abortedAt(reservesMs: number): number {
     effects.flatMap((one) =>
       one.type === 'send' ? [decodeSessionMail(encodeSessionMail(one.kind, one.message))!] : [],
     );
-  source.step({ type: 'tick', now, view: 1, able: true, peers }, []);
+  source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, []);
   source.step({ type: 'opened', now, session: sessionId(1, 1), inbox: new Uint8Array() }, []);
   for (; source.running.length > 0; now += offerRetryMs) {
     const [offers, answers]: [SessionEffect[], SessionEffect[]] = [[], []];
-    source.step({ type: 'tick', now, view: 1, able: true, peers }, offers);
+    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, offers);
     target.step({ type: 'tick', now, view: 1, primary: 0 }, answers);
     for (const message of sent(offers)) target.step({ type: 'mail', now, from: 0, message }, answers);
     for (const message of sent(answers)) source.step({ type: 'mail', now, from: 1, message }, []);

@@ -8,7 +8,7 @@ import t from 'tap';
 import type { Cause } from '../../src/backups/types.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { damaged, noProgress } from '../../src/transfer/resync-source.js';
+import { whyDisksDiffer, noProgress } from '../../src/transfer/resync-source.js';
 import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
@@ -78,9 +78,16 @@ class Pair {
     for (const one of ready) one.run();
     const whole = this.whole !== 0;
     const peers = [
-      { node: 1, reachable: this.connected, ready: true, whole, ...plainPeer, syncOp: this.wholeOp },
+      {
+        node: 1,
+        reachable: this.connected,
+        running: true,
+        upToDate: whole,
+        ...plainPeer,
+        syncOp: this.wholeOp,
+      },
     ];
-    this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers });
+    this.toSource({ type: 'tick', now: this.now, view: this.view, canBeSource: true, peers });
     this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0 });
     if (this.paused) this.longestPause = Math.max(this.longestPause, this.now - this.pausedSince);
   }
@@ -271,12 +278,12 @@ void t.test('a target is filled, and a request fills it again', (t) => {
 
 void t.test('a guest that has parted is compared with all of its memory', (t) => {
   const source = sourceWith();
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
   const offered = (cause: Cause, view: number): unknown => {
     const out: SessionEffect[] = [];
-    source.step({ type: 'tick', now: 0, view, able: false, peers }, out);
+    source.step({ type: 'tick', now: 0, view, canBeSource: false, peers }, out);
     source.step({ type: 'request', now: 0, peer: 1, cause }, out);
-    source.step({ type: 'tick', now: 0, view, able: true, peers }, out);
+    source.step({ type: 'tick', now: 0, view, canBeSource: true, peers }, out);
     const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now: 0, session, inbox: new Uint8Array() }, out);
     source.step({ type: 'failed', now: 0, session, why: 'SYNC_MEMORY it was to be' }, out);
@@ -293,8 +300,8 @@ void t.test(
     const first = (changed: number): string | undefined => {
       const source = sourceWith({ changedSince: () => changed });
       const out: SessionEffect[] = [];
-      const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
-      source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+      const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
+      source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
       source.step({ type: 'request', now: 0, peer: 1, cause: 'operator' }, out);
       const session = source.running[0]?.session ?? 0;
       const none = new Uint8Array();
@@ -303,7 +310,7 @@ void t.test(
       source.step({ type: 'mail', now: 0, from: 1, message }, out);
       // Others may have been given what changed before.
       source.step({ type: 'collected', now: 0, session, pages: 10 }, out);
-      source.step({ type: 'tick', now: 100, view: 1, able: true, peers }, out);
+      source.step({ type: 'tick', now: 100, view: 1, canBeSource: true, peers }, out);
       return out.map(({ type }) => type).find((type) => type === 'round' || type === 'propose');
     };
     t.equal(first(10), 'propose');
@@ -316,13 +323,13 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
   const source = sourceWith();
   const out: SessionEffect[] = [];
   const peers = [1, 2].map((node) => {
-    return { node, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 };
+    return { node, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 };
   });
   const ask = (peer: number, cause: Cause, now: number): void => {
     source.step({ type: 'request', now, peer, cause }, out);
-    source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
   };
-  source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+  source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
   ask(2, 'mode', 0);
   t.match(source.running[0], { peer: 2, reason: 'turn' });
   ask(1, 'operator', 5);
@@ -343,7 +350,7 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
     { type: 'failed', now: 20, session: source.running[0]?.session ?? 0, why: 'it was to be' },
     out,
   );
-  source.step({ type: 'tick', now: 25, view: 2, able: true, peers }, out);
+  source.step({ type: 'tick', now: 25, view: 2, canBeSource: true, peers }, out);
   ask(2, 'mode', 25);
   ask(2, 'operator', 30);
   t.match(source.running[0], { peer: 2, reason: 'asked' });
@@ -384,9 +391,10 @@ void t.test('with failures everywhere', (t) => {
 function copying(ramBytes: number): Copying {
   const source = sourceWith({ ramBytes: () => ramBytes, baseOf: () => 0 });
   const out: SessionEffect[] = [];
-  const peers = [{ node: 1, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: false, ...plainPeer, syncOp: 0 }];
   const session = sessionId(1, 1);
-  const tick = (now: number): void => source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
+  const tick = (now: number): void =>
+    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
   tick(1);
   source.step({ type: 'opened', now: 2, session, inbox: none }, out);
   const accept = { type: 'accept', session, based: false, inbox: none, ram: none } as const;
@@ -448,8 +456,8 @@ void t.test('the guest resumes once its last pages are copied, however long the 
   }
   step(60_000, { type: 'round-done', figures });
   t.notOk(source.isFailing(1, 60_001));
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 7 }];
-  source.step({ type: 'tick', now: 60_002, view: 1, able: true, peers }, out);
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 7 }];
+  source.step({ type: 'tick', now: 60_002, view: 1, canBeSource: true, peers }, out);
   t.match(out.at(-1), { record: { ok: true, pauseMs: 6, finalSent: figures.sent } });
   t.end();
 });
@@ -458,11 +466,11 @@ void t.test('a backup whose disks are compared', (t) => {
   const compare = (based: boolean, pages: number): { asked: string[]; why: string | undefined } => {
     const source = sourceWith();
     const out: SessionEffect[] = [];
-    const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+    const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
     const session = sessionId(1, 1);
-    source.step({ type: 'tick', now: 1, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now: 1, view: 1, canBeSource: true, peers }, out);
     source.step({ type: 'request', now: 1, peer: 1, cause: 'checked' }, out);
-    source.step({ type: 'tick', now: 2, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now: 2, view: 1, canBeSource: true, peers }, out);
     source.step({ type: 'opened', now: 2, session, inbox: none }, out);
     const accept = { type: 'accept', session, based, inbox: none, ram: none } as const;
     source.step({ type: 'mail', now: 3, from: 1, message: accept }, out);
@@ -472,7 +480,7 @@ void t.test('a backup whose disks are compared', (t) => {
       source.step({ type: 'differing', now, session, damage }, out);
       source.step({ type: 'round-done', now, session, figures }, out);
     }
-    source.step({ type: 'tick', now: 60, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now: 60, view: 1, canBeSource: true, peers }, out);
     const ended = out.find((effect) => effect.type === 'record');
     return {
       asked: out.flatMap((effect) => (effect.type === 'round' ? [effect.pages] : [])),
@@ -480,7 +488,7 @@ void t.test('a backup whose disks are compared', (t) => {
     };
   };
   const asked = ['since-base', 'disks', 'pending', 'pending'];
-  t.same(compare(true, 1), { asked, why: damaged }, 'is left as it is if they differ');
+  t.same(compare(true, 1), { asked, why: whyDisksDiffer }, 'is left as it is if they differ');
   t.match(compare(true, 0), { asked, why: undefined }, 'becomes a copy if they do not');
   t.match(compare(false, 0), { asked: [], why: /not known what has changed/ });
   t.end();
@@ -489,14 +497,14 @@ void t.test('a backup whose disks are compared', (t) => {
 void t.test('a comparison that was given up half-way does not pass for the rest', (t) => {
   const source = sourceWith();
   const out: SessionEffect[] = [];
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
   let now = 1;
   /** Where the comparison begins that a session makes; it gets as far as window 256. */
   const begunAt = (): number | undefined => {
     out.length = 0;
-    source.step({ type: 'tick', now: (now += 10_000), view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now: (now += 10_000), view: 1, canBeSource: true, peers }, out);
     source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
-    source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
+    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
     const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now, session, inbox: none }, out);
     const message = { type: 'accept', session, based: true, inbox: none, ram: none } as const;
@@ -522,8 +530,8 @@ void t.test('a disk that may be the right one is not written over', (t) => {
   let session = 0;
   let now = 1;
   const tick = (able: boolean, whole: boolean): void => {
-    const peers = [{ node: 1, reachable: true, ready: true, whole, ...plainPeer, syncOp: 17 }];
-    source.step({ type: 'tick', now: (now += 10_000), view: 1, able, peers }, out);
+    const peers = [{ node: 1, reachable: true, running: true, upToDate: whole, ...plainPeer, syncOp: 17 }];
+    source.step({ type: 'tick', now: (now += 10_000), view: 1, canBeSource: able, peers }, out);
   };
   /** Why the session ends at once; undefined: it goes on. */
   const accepted = (based: boolean): string | undefined => {

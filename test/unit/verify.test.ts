@@ -94,8 +94,10 @@ class Pair {
     const ready = this.due.filter((one) => one.at <= this.now);
     this.due.splice(0, this.due.length, ...this.due.filter((one) => one.at > this.now));
     for (const one of ready) one.run();
-    const peers = [{ node: 1, reachable: true, ready: true, whole: this.whole, ...plainPeer, syncOp: 0 }];
-    this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers, spared: [1] });
+    const peers = [
+      { node: 1, reachable: true, running: true, upToDate: this.whole, ...plainPeer, syncOp: 0 },
+    ];
+    this.toSource({ type: 'tick', now: this.now, view: this.view, canBeSource: true, peers, spared: [1] });
     this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0, runs: this.whole });
     for (const guest of Object.values(this.guests))
       if (guest.still) guest.longest = Math.max(guest.longest, this.now - guest.since);
@@ -309,16 +311,16 @@ void t.test('refusals', (t) => {
   const source = sourceWith();
   const out: SessionEffect[] = [];
   source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
-  source.step({ type: 'tick', now: 0, view: 1, able: true, peers: [] }, out);
+  source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers: [] }, out);
   source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
   t.match(out, [
     { type: 'refuse', why: "the primary's guest does not run now" },
     { type: 'refuse', why: 'the replica is unreachable' },
   ]);
-  const peers = [{ node: 1, reachable: true, ready: false, whole: false, ...plainPeer, syncOp: 0 }];
-  source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+  const peers = [{ node: 1, reachable: true, running: false, upToDate: false, ...plainPeer, syncOp: 0 }];
+  source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
   source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
-  source.step({ type: 'tick', now: source.options.progressWaitMs, view: 1, able: true, peers }, out);
+  source.step({ type: 'tick', now: source.options.progressWaitMs, view: 1, canBeSource: true, peers }, out);
   t.match(out.at(-1), { type: 'refuse', why: 'a state transfer runs' });
   t.end();
 });

@@ -52,7 +52,7 @@ export class BuiltinGuest implements GuestRunner {
     return Promise.reject(new FalconError('DISK_FAILED', 'the built-in service has no disks'));
   }
 
-  mayGiveUp(): Promise<void> {
+  setFreezeOnMemoryError(): Promise<void> {
     return nextTurn();
   }
 

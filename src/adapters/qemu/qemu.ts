@@ -338,7 +338,11 @@ export class QemuGuest implements GuestRunner {
     if (frozen === true || !handlingOf({ status }).isPaused)
       throw new FalconError('QEMU_FAILED', `it is ${String(status)}`);
     // What the last daemon had set for its sessions. The dirty log may be off already.
-    await Promise.all([this.throttle(0), this.mayGiveUp(false), this.dirtyStop().catch(() => undefined)]);
+    await Promise.all([
+      this.throttle(0),
+      this.setFreezeOnMemoryError(false),
+      this.dirtyStop().catch(() => undefined),
+    ]);
     for (const [at, { name, bytes }] of this.places.entries())
       if (bytes !== machine.note.diskBytes[at]) await this.growDisk(name, bytes);
     this.findVariables();
@@ -424,7 +428,7 @@ export class QemuGuest implements GuestRunner {
     await this.execute('falcon-throttle', { percent });
   }
 
-  async mayGiveUp(may: boolean): Promise<void> {
+  async setFreezeOnMemoryError(may: boolean): Promise<void> {
     await this.execute('falcon-may-freeze', { enable: may });
   }
 

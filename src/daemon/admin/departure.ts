@@ -77,7 +77,7 @@ export class DepartureDriver {
   private async facts(): Promise<DepartureFacts> {
     const { engine, members, stored } = this.parts;
     const led = await this.led();
-    const { guest, roster, transfer, admin } = engine.vm;
+    const { guest, roster, sessions: transfer, admin } = engine.vm;
     const { desired, syncing } = admin.status;
     const isOff = stored.config.vm.kind !== 'qemu' || (led?.verdict.outage === 'stopped' && !syncing);
     const standings = led?.verdict.members.map(({ standing }) => standing) ?? [];

@@ -6,7 +6,7 @@ import type { NodeId } from '../../consensus/types.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { FalconError } from '../../lib/errors.js';
 import { pageBytes } from '../../transfer/device-state.js';
-import { damaged, unknown } from '../../transfer/resync-source.js';
+import { whyDisksDiffer, whyChangesUnknown } from '../../transfer/resync-source.js';
 import type { DiskDamage, TransferRecord } from '../../transfer/types.js';
 import { endArchiveChains } from '../archive/chains.js';
 import { copyFor, givenUp } from './requests.js';
@@ -48,10 +48,10 @@ export async function checkDisks(
 }
 
 function refuseTrouble({ ok, why }: TransferRecord, source: string, target: string): void {
-  if (why === unknown)
+  if (why === whyChangesUnknown)
     throw new FalconError(
       'VERIFY_REFUSED',
       `${source} has not resynced ${target} since it became primary, or since a disk grew; falcon sync DIR --node ${target} does that, and treats ${source}'s disks as correct`,
     );
-  if (!ok && why !== damaged) throw givenUp('VERIFY_ABANDONED', why, `${source} and ${target}: `);
+  if (!ok && why !== whyDisksDiffer) throw givenUp('VERIFY_ABANDONED', why, `${source} and ${target}: `);
 }

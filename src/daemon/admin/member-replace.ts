@@ -39,7 +39,7 @@ export async function replaceMember(
   if (engine.role === 'primary') {
     // A tool of the release before tells every member that it reaches.
     const told = (member: number): boolean =>
-      alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isHeard(member);
+      alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isReachable(member);
     const vouched = [...nodes.keys()].filter(
       (member) => ports.speaks(member) < verdictProtocol && told(member),
     );
@@ -55,7 +55,7 @@ async function commit(
   vouched: readonly number[],
 ): Promise<void> {
   const { roster, record, admin } = engine.vm;
-  if (!(await soon(() => !roster.isHeard(host.node))))
+  if (!(await soon(() => !roster.isReachable(host.node))))
     throw new FalconError(
       'MEMBER_REFUSED',
       `${name} is still connected to the primary: stop it first, or pass --stop`,

@@ -12,7 +12,7 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../lib/time.js';
 import type { GuestRunner } from '../../ports/guest.js';
-import { sourceNoMore } from '../../transfer/session.js';
+import { whyNoLongerSource } from '../../transfer/session.js';
 import type { TransferRecord } from '../../transfer/types.js';
 import { endArchiveChains } from '../archive/chains.js';
 import { demandDone } from '../state/cluster-record.js';
@@ -52,7 +52,7 @@ export function boot(
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (from !== null && indexOf(from) < 0)
     throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'from' });
-  const refused = engine.vm.giveUp(members, from === null ? null : indexOf(from));
+  const refused = engine.vm.discardMembers(members, from === null ? null : indexOf(from));
   if (refused !== null) throw new FalconError('BOOT_REFUSED', refused);
   return {
     waitsFor: (engine.vm.admin.status.bootWait?.members ?? []).map((member) =>
@@ -86,7 +86,7 @@ function lasting<T>(outcome: T | null): T {
 
 /** Why a session was given up. It can be asked of the next primary if this one leads no more. */
 export function givenUp(code: 'VERIFY_ABANDONED' | 'SYNC_ABANDONED', why: string, whose = ''): FalconError {
-  return new FalconError(why === sourceNoMore ? 'LEADERSHIP_LOST' : code, `${whose}${why}`);
+  return new FalconError(why === whyNoLongerSource ? 'LEADERSHIP_LOST' : code, `${whose}${why}`);
 }
 
 /** A session that looks at more than a copy needs: one that was under way, or that output waited for, does not do for it. Errors: LEADERSHIP_LOST, VERIFY_ABANDONED, SYNC_ABANDONED. */
@@ -135,7 +135,7 @@ export async function verify(
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (name === self.name) throw new FalconError('VERIFY_REFUSED', `${self.name} is the primary`);
   if (nodes[node]?.vm !== true) throw new FalconError('VERIFY_REFUSED', `${name} runs no guest`);
-  const outcome = lasting(await engine.vm.transfer.verify(node));
+  const outcome = lasting(await engine.vm.sessions.verify(node));
   if ('refused' in outcome) throw new FalconError('VERIFY_REFUSED', outcome.refused);
   if (!outcome.ok) throw givenUp('VERIFY_ABANDONED', outcome.why);
   return verifyResult(outcome, self.name, (index) => nodes[index]?.name ?? String(index));

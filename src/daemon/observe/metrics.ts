@@ -101,7 +101,7 @@ function sampleOf(ports: MetricsPorts): MetricsSample {
     latencies: ports.replica.latencies(),
     stream: plane.progress().stream.totals,
     totals: ports.tally.totals,
-    resyncs: engine.vm.transfer.sessions.map(({ peer, startedAt, rounds, sent, disks }) => ({
+    resyncs: engine.vm.sessions.sessions.map(({ peer, startedAt, rounds, sent, disks }) => ({
       target: nameOf(cluster.config, peer),
       elapsedMs: ports.now() - startedAt,
       rounds,

@@ -2,7 +2,7 @@
 import type { EventRecord, ReplicaEvent } from '../../api/admin/events.js';
 import type { Cause } from '../../backups/types.js';
 import type { Activity, ElectionCause } from '../../engine/activity.js';
-import type { Takeover } from '../../engine/members/takeover-clock.js';
+import type { FailoverTimes } from '../../engine/members/failover-clock.js';
 import { bounds } from '../../lib/bounds.js';
 import type { FalconError } from '../../lib/errors.js';
 import { version } from '../../lib/formats.js';
@@ -98,7 +98,7 @@ export class Recorder {
   }
 
   /** A failover with its cause and duration, which runs from the old primary's last heartbeat to the open gate. */
-  explainFailover(event: EventRecord, takeover: Takeover | null): EventRecord {
+  explainFailover(event: EventRecord, takeover: FailoverTimes | null): EventRecord {
     if (event.decision !== 'failover' || takeover?.view !== event.view) return event;
     const { detectMs, electMs, catchUpMs, gateMs } = takeover;
     const durationMs = Math.round(detectMs + electMs + catchUpMs + gateMs);

@@ -26,7 +26,7 @@ import type {
 } from '../../api/admin/status.js';
 import { waitedFor } from '../../consensus/safety.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import type { Takeover } from '../../engine/members/takeover-clock.js';
+import type { FailoverTimes } from '../../engine/members/failover-clock.js';
 import type { GuestState } from '../../guest/state.js';
 import type { Vcpu } from '../../lib/cpu.js';
 import { tenths } from '../../lib/units.js';
@@ -86,7 +86,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
   const remainingMs =
     progress.leaseEndsAt === null ? null : Math.max(0, Math.round(progress.leaseEndsAt - now));
   const primary = engine.primary === null ? null : (nodes[engine.primary]?.name ?? null);
-  const takeover = engine.takeovers.last;
+  const takeover = engine.failovers.last;
   const counters = plane.counters();
   const { state, summary, history } = engine.vm.guest;
   const { starting, desired, lastHalt, syncing } = engine.vm.admin.status;
@@ -214,7 +214,7 @@ function releaseStatus(
     waitsMs: heldSince === null ? null : Math.max(0, Math.round(now - heldSince)),
     waitP50Ms: waited('p50Us'),
     waitP99Ms: waited('p99Us'),
-    copies: resyncRate(engine.vm.transfer.records, now),
+    copies: resyncRate(engine.vm.sessions.records, now),
   };
 }
 
@@ -236,7 +236,7 @@ function bootWaitStatus(
         name: name(member),
         connected: peers.connected.has(member),
         trouble: trouble === null ? null : { ...trouble, at: wallTime(trouble.at, now) },
-        wholeAt: time(peers.wholeAt.get(member) ?? null),
+        wholeAt: time(peers.guestRanAt.get(member) ?? null),
         disks: disks && (member === self ? disks.note.content : (peers.reports.get(member)?.disks ?? null)),
       };
     }),
@@ -246,7 +246,7 @@ function bootWaitStatus(
 }
 
 function syncStatus(
-  { transfer, admin: { queuedMembers } }: ReplicaEngine['vm'],
+  { sessions: transfer, admin: { queuedMembers } }: ReplicaEngine['vm'],
   self: string,
   name: (index: number) => string,
 ): SyncStatus {
@@ -357,7 +357,7 @@ function peerStatus(
 ): PeerStatus {
   const { trouble, breaks } = engine.peers.link(index);
   const refusal = refusals.get(index);
-  const heardAt = engine.peers.heardAt(index);
+  const heardAt = engine.peers.lastMessageAt(index);
   return {
     name,
     address: members.find((member) => member.index === index)?.address ?? '',
@@ -451,7 +451,7 @@ export function divergenceReport(sources: StatusSources): DivergenceReport {
   };
 }
 
-function takeoverStatus(takeover: Takeover, now: number): TakeoverStatus {
+function takeoverStatus(takeover: FailoverTimes, now: number): TakeoverStatus {
   const { view, detectMs, electMs, catchUpMs, gateMs } = takeover;
   return {
     view,

@@ -135,8 +135,8 @@ export class BackupKinds {
   }
 
   private toSwitch(peers: readonly PeerFacts[]): NodeId | undefined {
-    const usable = ({ node, reachable, whole, reserved, blocked }: PeerFacts): boolean =>
-      reachable && whole && !reserved && blocked !== true && !this.ports.transfer.isFailing(node);
+    const usable = ({ node, reachable, upToDate, reserved, blocked }: PeerFacts): boolean =>
+      reachable && upToDate && !reserved && blocked !== true && !this.ports.transfer.isFailing(node);
     return peers.find((peer) => usable(peer) && (peer.passive ?? false) !== this.wantsPassive(peer))?.node;
   }
 }

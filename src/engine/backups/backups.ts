@@ -9,7 +9,7 @@ import { BackupsCore } from '../../backups/core.js';
 import { planBackups } from '../../backups/plan.js';
 import type { Availability } from '../../backups/plan.js';
 import { encodeInSync, hasMember, maskOf } from '../../guest/in-sync.js';
-import { backupsWanted, throughout } from '../../guest/member-changes.js';
+import { backupsWanted, verdictDuringChange } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
 import { protection } from '../../guest/protection.js';
 import { isInSync } from '../../guest/rank.js';
@@ -35,13 +35,13 @@ import type { Voters } from '../vm/voters.js';
 import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'> {
+export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'protocolOf' | 'cpuMismatch' | 'turnBoard'> {
   readonly plane: Pick<
     DataPlane,
     'allowWideWindows' | 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'
   >;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
-  readonly peers: Pick<Peers, 'lively'>;
+  readonly peers: Pick<Peers, 'recentlyActive'>;
   readonly transfer: Pick<
     SessionDriver,
     'sessions' | 'receiving' | 'active' | 'queue' | 'ask' | 'isFailing' | 'isOutpaced' | 'find' | 'tick'
@@ -137,7 +137,7 @@ export class Backups {
       backups,
     });
     if (leads) this.renewBootableEntry(progress);
-    const recentlySeen = this.ports.peers.lively(now, core.electionTimeoutMinMs);
+    const recentlySeen = this.ports.peers.recentlyActive(now, core.electionTimeoutMinMs);
     const unlogged = roster.unlogged.isPossible || this.options.bypassesLog === true;
     const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, recentlySeen, plan };
     const lackInput = this.ports.lackInput();
@@ -171,7 +171,7 @@ export class Backups {
       outputBlocked: facts.now - (waitsSince(facts) ?? facts.now) >= this.options.readiness.outputWaitMs,
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
-    return transition === null ? verdict : throughout(verdict, survey.own.node, transition);
+    return transition === null ? verdict : verdictDuringChange(verdict, survey.own.node, transition);
   }
 
   /** Returns the highest committed op that every backup in the in-sync set has acknowledged. */
@@ -199,7 +199,7 @@ export class Backups {
   }
 
   private sizeWindowsFor(hosts: readonly RankedMember[]): void {
-    const wide = hosts.every(({ node }) => this.ports.speaks(node) >= wideWindowProtocol);
+    const wide = hosts.every(({ node }) => this.ports.protocolOf(node) >= wideWindowProtocol);
     if (wide !== this.hasWideWindows) this.ports.plane.allowWideWindows(wide);
     this.hasWideWindows = wide;
   }
@@ -244,7 +244,7 @@ export class Backups {
     const { transfer, hasDisks } = this.ports;
     const verifying = transfer.find('verify', 'source')?.peer === peer.node;
     const facts = { resyncs: transfer.sessions, failing: transfer.isFailing(peer.node), verifying, hasDisks };
-    return availabilityOf({ ...peer, ready: peer.ready || phase === 'applying' }, facts);
+    return availabilityOf({ ...peer, running: peer.running || phase === 'applying' }, facts);
   }
 
   /**
@@ -256,7 +256,7 @@ export class Backups {
     if (!this.ports.hasDisks || !holdsAllOutput || !this.ports.isDurable()) return [];
     return [
       core.self,
-      ...peers.map(({ node }) => node).filter((node) => this.ports.speaks(node) >= readinessProtocol),
+      ...peers.map(({ node }) => node).filter((node) => this.ports.protocolOf(node) >= readinessProtocol),
     ];
   }
 
@@ -323,8 +323,8 @@ export class Backups {
       node,
       // A member with an incompatible CPU gets no checkpoint, and output does not rely on it.
       reachable: report !== null && acked[node] !== null && this.cpuMismatch(node) === null,
-      ready,
-      whole:
+      running: ready,
+      upToDate:
         ready && rank !== 'none' && !conditions.includes('stale') && !conditions.includes('unresponsive'),
       booting: phase === 'booting' || phase === 'halted',
       syncOp,
@@ -336,12 +336,12 @@ export class Backups {
       spare: rank !== 'eligible' && staying.length >= backupsWanted(this.options.core.members.length),
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
-      unready: faults.length > 0 || this.ports.readiness.cut.includes(node),
+      hasFault: faults.length > 0 || this.ports.readiness.cut.includes(node),
       blocked: report !== null && (impairmentOf(report) === impairments.blocked || isStalled(report)),
       responsive:
         isInSync(member) && !conditions.includes('passive') && !conditions.includes('owes-response'),
       queued: this.queuing(member, survey, progress),
-      anyLane: this.ports.speaks(node) >= verdictProtocol,
+      anyLane: this.ports.protocolOf(node) >= verdictProtocol,
     };
   }
 }

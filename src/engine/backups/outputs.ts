@@ -44,7 +44,7 @@ export class OutputChecks {
     this.step({ type: 'verdicts', now: this.ports.clock.now(), records: decodeVerdicts(bytes) });
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     const mail = decodeOutputMail(bytes);
     if (mail === null) return this.ports.log('warn', 'malformed control message', { from });
     this.step({ type: 'mail', now: this.ports.clock.now(), from, mail });
@@ -55,7 +55,7 @@ export class OutputChecks {
   }
 
   /** Clears the member's divergence, because its guest was resynced, restarted or lost. */
-  healed(member: NodeId): void {
+  clearDivergence(member: NodeId): void {
     this.ports.resyncs.cancel(member, 'diverged');
     this.step({ type: 'healed', member });
   }

@@ -8,7 +8,7 @@
  */
 import type { Event, NodeId } from '../../consensus/types.js';
 import type { DataPlane, PlaneEvent, PlaneProgress } from '../../ports/data-plane.js';
-import type { Peers, PeerTrouble } from './peers.js';
+import type { Peers, PeerFailure } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
 /** A suspected peer counts as down after it has been silent for this many report intervals. */
@@ -28,7 +28,7 @@ export interface ConnectionsPorts extends Pick<EnginePorts, 'clock' | 'reconnect
   /** Called when the peer may have failed. */
   suspect(peer: NodeId, now: number): void;
   /** Disregards the peer's guest until the peer's next report. */
-  withoutGuest(peer: NodeId): void;
+  forgetGuest(peer: NodeId): void;
 }
 
 export class Connections {
@@ -52,9 +52,9 @@ export class Connections {
   }
 
   /** Marks the peer as suspected, because its control connection was lost. */
-  doubt(peer: NodeId): void {
+  suspect(peer: NodeId): void {
     const now = this.ports.clock.now();
-    if (!this.peers.doubt(peer, now)) return;
+    if (!this.peers.suspect(peer, now)) return;
     this.ports.suspect(peer, now);
     this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: true });
   }
@@ -63,28 +63,28 @@ export class Connections {
    * Clears the suspicion: the control connection is back, and both sides still have the same fabric
    * connection.
    */
-  trust(peer: NodeId): void {
-    if (!this.peers.trust(peer)) return;
+  clearSuspicion(peer: NodeId): void {
+    if (!this.peers.clearSuspicion(peer)) return;
     this.ports.step({ type: 'peer-doubt', now: this.ports.clock.now(), node: peer, doubted: false });
   }
 
   /** Records the loss of a connection that the data plane has already closed, or is about to replace. */
-  lose(peer: NodeId, code: PeerTrouble['code'], detail: string): void {
+  lose(peer: NodeId, code: PeerFailure['code'], detail: string): void {
     const now = this.ports.clock.now();
     this.peers.down(peer, { code, detail, at: now });
     this.ports.suspect(peer, now);
     this.ports.step({ type: 'peer-down', now, node: peer });
-    this.ports.withoutGuest(peer);
+    this.ports.forgetGuest(peer);
   }
 
-  drop(peer: NodeId, code: PeerTrouble['code'], why: string): void {
+  drop(peer: NodeId, code: PeerFailure['code'], why: string): void {
     this.ports.log('warn', `${code}: connection dropped`, { peer, why });
     this.ports.plane.disconnect(peer);
     this.lose(peer, code, why);
   }
 
   /** Drops a connection that no longer carries what is needed, and requests a new one. */
-  renew(peer: NodeId, code: PeerTrouble['code'], why: string): void {
+  renew(peer: NodeId, code: PeerFailure['code'], why: string): void {
     this.drop(peer, code, why);
     this.ports.reconnect(peer, why, code === 'FABRIC_DOWN');
   }
@@ -107,11 +107,11 @@ export class Connections {
 
   tick(now: number, progress: PlaneProgress): void {
     const { mailSilenceMs, ackSilenceMs, core, reportIntervalMs } = this.options;
-    for (const peer of this.peers.silent(now, mailSilenceMs, progress, ackSilenceMs)) {
+    for (const peer of this.peers.findStuck(now, mailSilenceMs, progress, ackSilenceMs)) {
       const why = `the peer is up, but no message or entry got through for over ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }
-    for (const [peer, isAlive] of this.peers.settleDoubts(
+    for (const [peer, isAlive] of this.peers.resolveSuspicions(
       now,
       core.leaseMs,
       missedReports * reportIntervalMs,
@@ -132,7 +132,7 @@ export class Connections {
   private onSilent(peer: NodeId, now: number): void {
     const detail = 'the bootstrap connection closed, and the fabric is silent';
     this.peers.silence(peer, { code: 'FABRIC_DOWN', detail, at: now });
-    this.ports.withoutGuest(peer);
+    this.ports.forgetGuest(peer);
     // If the peer resumes on the fabric, the old connection continues. If the control connection is restored
     // first, both sides make a new one.
     this.ports.reconnect(peer, detail, false);

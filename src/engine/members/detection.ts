@@ -16,7 +16,7 @@ import type { Load } from '../load-detector.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
-export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'speaks'> {
+export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
   readonly peers: Pick<Peers, 'connected' | 'reports'>;
   /** The lease and the election timeouts of the safety settings, before any stretch. */
@@ -79,7 +79,7 @@ export class Detection {
    * Adopts the stretch of a heartbeat that the data plane acknowledged at the time `at`. Must be called
    * before the consensus core learns of that heartbeat.
    */
-  heard(at: Milliseconds | null, stretch: number): void {
+  onHeartbeat(at: Milliseconds | null, stretch: number): void {
     if (at === null || at <= this.heartbeatAt) return;
     this.heartbeatAt = at;
     const before = this.adaptiveLease.stretch;
@@ -150,7 +150,7 @@ export class Detection {
     // A member with an older release grants no stretch, so the time of the heartbeat cannot be derived.
     const known =
       leaseEndsAt !== null &&
-      [...this.ports.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
+      [...this.ports.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
     const sentAt = known ? leaseEndsAt - this.adaptiveLease.stretch * leaseMs : null;
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }

@@ -9,25 +9,25 @@ import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 
 /** Why a peer's connection, or log replication to it, failed or was refused. */
-export interface PeerTrouble {
+export interface PeerFailure {
   readonly code: string;
   readonly detail: string;
   readonly at: Milliseconds;
 }
 
 export interface PeerLinkState {
-  readonly trouble: PeerTrouble | null;
+  readonly trouble: PeerFailure | null;
   readonly breaks: number;
 }
 
 /**
  * The state of a suspected peer: one whose control connection was lost, and whose fabric activity is watched.
  */
-export interface Doubt {
+export interface Suspicion {
   /** When the wait for the peer's activity began. */
   since: Milliseconds;
   /** Whether the peer is alive; null: not known yet. */
-  lives: boolean | null;
+  isAlive: boolean | null;
 }
 
 export type LinkProgress = Pick<PlaneProgress, 'heard' | 'acked' | 'wordsAt' | 'commitOp'>;
@@ -47,10 +47,10 @@ export class Peers {
   private readonly ackedOp = new Map<NodeId, Op | null>();
   private watchedAt: Milliseconds = 0;
   private readonly links = new Map<NodeId, PeerLinkState>();
-  private readonly suspicions = new Map<NodeId, Doubt>();
+  private readonly suspicions = new Map<NodeId, Suspicion>();
   private settledAt: Milliseconds = 0;
   /** When each peer last reported a running guest. */
-  readonly wholeAt = new Map<NodeId, Milliseconds>();
+  readonly guestRanAt = new Map<NodeId, Milliseconds>();
 
   up(peer: NodeId, now: Milliseconds): void {
     this.suspicions.delete(peer);
@@ -63,7 +63,7 @@ export class Peers {
     this.connected.add(peer);
   }
 
-  down(peer: NodeId, trouble: PeerTrouble): void {
+  down(peer: NodeId, trouble: PeerFailure): void {
     // The failure of a peer that was found silent has been recorded already.
     const wasReachable = this.reaches(peer);
     this.connected.delete(peer);
@@ -73,14 +73,14 @@ export class Peers {
   }
 
   /** Records that the peer is silent although still connected. Its last report is void. */
-  silence(peer: NodeId, trouble: PeerTrouble): void {
+  silence(peer: NodeId, trouble: PeerFailure): void {
     this.note(peer, trouble, true);
     this.reports.delete(peer);
   }
 
   /** Whether the peer is connected, and has not been found silent. */
   reaches(peer: NodeId): boolean {
-    return this.connected.has(peer) && this.suspicions.get(peer)?.lives !== false;
+    return this.connected.has(peer) && this.suspicions.get(peer)?.isAlive !== false;
   }
 
   /** Whether the peer is connected, and not suspected. */
@@ -89,17 +89,17 @@ export class Peers {
   }
 
   /** Whether the peer is reachable, and has shown activity after `since`. */
-  isHeard(peer: NodeId, since: Milliseconds): boolean {
+  isActiveSince(peer: NodeId, since: Milliseconds): boolean {
     return (
       this.reaches(peer) && Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0) > since
     );
   }
 
   /**
-   * Records the activity that the data plane has seen. Call it before using `isHeard` between two ticks,
+   * Records the activity that the data plane has seen. Call it before using `isActiveSince` between two ticks,
    * which may be far apart.
    */
-  noteLife({ heard, wordsAt }: LinkProgress): void {
+  recordActivity({ heard, wordsAt }: LinkProgress): void {
     if (heard !== null)
       this.activityAt.set(heard.from, Math.max(heard.at, this.activityAt.get(heard.from) ?? 0));
     for (const peer of this.connected)
@@ -110,8 +110,8 @@ export class Peers {
    * Marks the peer as suspected, and starts to watch the fabric for its activity. Returns false if the peer
    * is not connected.
    */
-  doubt(peer: NodeId, now: Milliseconds): boolean {
-    if (this.connected.has(peer)) this.suspicions.set(peer, { since: now, lives: null });
+  suspect(peer: NodeId, now: Milliseconds): boolean {
+    if (this.connected.has(peer)) this.suspicions.set(peer, { since: now, isAlive: null });
     return this.connected.has(peer);
   }
 
@@ -119,7 +119,7 @@ export class Peers {
    * Clears the suspicion, because the control connection is back and will signal the next failure. Returns
    * whether the peer was suspected.
    */
-  trust(peer: NodeId): boolean {
+  clearSuspicion(peer: NodeId): boolean {
     return this.suspicions.delete(peer);
   }
 
@@ -129,7 +129,7 @@ export class Peers {
    * `proofMs`: activity within this time after the suspicion proves nothing, as it may have been in flight.
    * `silenceMs`: a live peer shows activity at least this often.
    */
-  settleDoubts(now: Milliseconds, proofMs: Milliseconds, silenceMs: Milliseconds): [NodeId, boolean][] {
+  resolveSuspicions(now: Milliseconds, proofMs: Milliseconds, silenceMs: Milliseconds): [NodeId, boolean][] {
     const settled: [NodeId, boolean][] = [];
     // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
     const stalled = now - this.settledAt > silenceMs / 4;
@@ -139,15 +139,15 @@ export class Peers {
       const activeAt = Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0);
       const silent = now - Math.max(activeAt, suspicion.since) > silenceMs;
       const active = activeAt > suspicion.since + proofMs;
-      if ((!silent && !active) || suspicion.lives === !silent) continue;
-      suspicion.lives = !silent;
+      if ((!silent && !active) || suspicion.isAlive === !silent) continue;
+      suspicion.isAlive = !silent;
       settled.push([peer, !silent]);
     }
     return settled;
   }
 
   /** Returns the connected members that are not suspected, and have shown activity within the last `ms`. */
-  lively(now: Milliseconds, ms: Milliseconds): NodeId[] {
+  recentlyActive(now: Milliseconds, ms: Milliseconds): NodeId[] {
     const isLively = (peer: NodeId): boolean =>
       !this.suspicions.has(peer) && now - (this.activityAt.get(peer) ?? -Infinity) < ms;
     return [...this.connected].filter(isLively);
@@ -155,17 +155,17 @@ export class Peers {
 
   reported(peer: NodeId, report: GuestReport, now: Milliseconds): void {
     this.reports.set(peer, report);
-    if (report.phase === 'running') this.wholeAt.set(peer, now);
+    if (report.phase === 'running') this.guestRanAt.set(peer, now);
   }
 
   /**
    * Records a refused connection. Refusals repeat, so only the first with each code is kept, with its time.
    */
-  refused(peer: NodeId, trouble: PeerTrouble): void {
+  refused(peer: NodeId, trouble: PeerFailure): void {
     if (this.link(peer).trouble?.code !== trouble.code) this.note(peer, trouble, false);
   }
 
-  mail(peer: NodeId, now: Milliseconds): void {
+  recordMessage(peer: NodeId, now: Milliseconds): void {
     this.messageAt.set(peer, now);
   }
 
@@ -173,7 +173,7 @@ export class Peers {
    * When the peer's last control message arrived; null: it has never been connected. All members send
    * messages at short intervals.
    */
-  heardAt(peer: NodeId): Milliseconds | null {
+  lastMessageAt(peer: NodeId): Milliseconds | null {
     return this.messageAt.get(peer) ?? null;
   }
 
@@ -185,9 +185,9 @@ export class Peers {
    * This happens when a record in a ring is damaged, for example by a late write of an earlier connection.
    * The reader would wait for that record for ever, and only a new connection ends the wait.
    */
-  silent(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
+  findStuck(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
     const { acked, commitOp } = progress;
-    this.noteLife(progress);
+    this.recordActivity(progress);
     for (const peer of this.connected) {
       const op = acked[peer] ?? null;
       const moved = op !== this.ackedOp.get(peer);
@@ -215,7 +215,7 @@ export class Peers {
     return generation === this.generations.get(peer);
   }
 
-  note(peer: NodeId, trouble: PeerTrouble, broke: boolean): void {
+  note(peer: NodeId, trouble: PeerFailure, broke: boolean): void {
     this.links.set(peer, { trouble, breaks: this.link(peer).breaks + (broke ? 1 : 0) });
   }
 

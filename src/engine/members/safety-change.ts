@@ -33,7 +33,7 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 import type { Peers } from './peers.js';
 
 export interface SafetyPorts
-  extends StoreJobPorts, Pick<EnginePorts, 'keepSafety' | 'logIsForced' | 'speaks'> {
+  extends StoreJobPorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;
   readonly peers: Pick<Peers, 'connected' | 'reaches'>;
   readonly latency: FsyncTimes;
@@ -94,7 +94,7 @@ export class SafetyChange {
       (member) =>
         !this.ports.peers.reaches(member) ||
         !this.peerStates.has(member) ||
-        this.ports.speaks(member) < version,
+        this.ports.protocolOf(member) < version,
     );
     if (missing.length === 0 && !sameSafety(from, to))
       this.propose({ step: 'announce', count: count + 1, from, to });
@@ -106,7 +106,7 @@ export class SafetyChange {
     if (entry !== null) this.learn(applied(this.known, entry));
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     const value = unpacked(bytes.subarray(1));
     const [view, knowsOurState, ...numbers] = Array.isArray(value) ? (value as unknown[]) : [];
     const theirs = decodeSafetyState(numbers, this.state.inForce.durability);
@@ -210,7 +210,7 @@ export class SafetyChange {
 
   private recordLogFsynced(): void {
     this.job.attempt(
-      () => this.ports.logIsForced(),
+      () => this.ports.markLogFsynced(),
       () => {
         this.awaitsFsync = false;
         // Restart the broadcast period: the other members may have stopped polling.

@@ -78,7 +78,7 @@ export class SharedMembership {
     if (isMembership(membership)) this.learn(membership);
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     const value = unpacked(bytes.subarray(1));
     const [view, wantsAnswer, membership] = Array.isArray(value) ? (value as unknown[]) : [];
     if (!areCounts([view]) || !isMembership(membership))

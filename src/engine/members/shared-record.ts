@@ -28,7 +28,7 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
-export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'speaks' | 'keepRecord'> {
+export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'protocolOf' | 'keepRecord'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail'>;
   readonly latency: FsyncTimes;
   readonly peers: Pick<Peers, 'connected'>;
@@ -116,7 +116,7 @@ export class SharedRecord {
     return entry;
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     const record = unpacked(bytes.subarray(2));
     if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed control message', { from });
     this.peerRecords.set(from, record);
@@ -182,7 +182,7 @@ export class SharedRecord {
 
   private lags(peer: NodeId): boolean {
     return (
-      this.ports.speaks(peer) >= verdictProtocol &&
+      this.ports.protocolOf(peer) >= verdictProtocol &&
       !covers(this.peerRecords.get(peer) ?? emptyRecord, this.stored)
     );
   }

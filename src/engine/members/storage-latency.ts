@@ -17,7 +17,7 @@ const fsyncsPerEpoch = 1 + bounds.guestDisksMax;
 export interface StorageLatencyPorts extends Pick<EnginePorts, 'clock'> {
   readonly plane: Pick<DataPlane, 'streamAllow'>;
   readonly peers: Pick<Peers, 'report'>;
-  isHeard(peer: NodeId): boolean;
+  isReachable(peer: NodeId): boolean;
   step(event: Event): void;
 }
 
@@ -50,7 +50,7 @@ export class StorageLatency {
     let slowestMs = this.ownMs;
     for (const node of members) {
       const reported = this.ports.peers.report(node).fsyncMs;
-      const fsyncMs = reported > 0 && this.ports.isHeard(node) ? allowed(reported) : 0;
+      const fsyncMs = reported > 0 && this.ports.isReachable(node) ? allowed(reported) : 0;
       slowestMs = Math.max(slowestMs, fsyncMs);
       if (fsyncMs === (this.ofPeers.get(node) ?? 0)) continue;
       this.ofPeers.set(node, fsyncMs);

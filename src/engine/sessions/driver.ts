@@ -76,7 +76,7 @@ export class SessionDriver implements SessionContext {
       baseOf: (peer) => queue.bases.get(peer) ?? 0,
       changedSince: (peer) => queue.changedSince(peer),
       lineageFor: (peer) =>
-        ports.speaks(peer) >= verdictProtocol ? (queue.generations?.lineage ?? null) : null,
+        ports.protocolOf(peer) >= verdictProtocol ? (queue.generations?.lineage ?? null) : null,
       streamFor: (peer) => ({ passive: ports.wantsPassive(peer), epochs: plane.progress().stream.lineage }),
       disks: () => ({ sizes: sizesOf(guest), lineage: queue.generations?.lineage ?? [] }),
     });
@@ -85,7 +85,7 @@ export class SessionDriver implements SessionContext {
       ramBytes,
       guest: (peer) =>
         this.exclusive !== null || this.find('last-sync', 'target') ? 'busy' : this.target.guestFor(peer),
-      reserving: (peer) => guest?.reserving === true && ports.speaks(peer) >= largeGuestProtocol,
+      reserving: (peer) => guest?.reserving === true && ports.protocolOf(peer) >= largeGuestProtocol,
       lastSyncBase: (peer, offer) => (this.active ? null : (this.lastSync?.baseFor(peer, offer) ?? null)),
     });
     this.cores = { source, target };
@@ -215,7 +215,7 @@ export class SessionDriver implements SessionContext {
     const { view, peers } = facts;
     const runs = keeper.runs && this.exclusive === null;
     // A passive guest has no mark, and must not replace a marked guest (src/guest/adoption.ts).
-    const able = facts.leads && runs && !keeper.has('passive');
+    const canBeSource = facts.leads && runs && !keeper.has('passive');
     const suspected = keeper.has('suspected');
     // Release the callers that wait for a resync: no other replica knows of their requests.
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
@@ -225,12 +225,22 @@ export class SessionDriver implements SessionContext {
     // guests. Otherwise a guest that may be hung (`quiet`) must not overwrite a responsive one. If a request
     // legitimately takes long, no peer is responsive, so none is spared.
     const spared = peers
-      .filter(({ ready, responsive }) =>
-        facts.holdsBack ? ready : keeper.has('quiet') && responsive === true,
+      .filter(({ running, responsive }) =>
+        facts.holdsBack ? running : keeper.has('quiet') && responsive === true,
       )
       .map(({ node }) => node);
     const { sourceless = false } = facts;
-    this.step(this.cores.source, { type: 'tick', now, view, peers, able, runs, spared, suspected, follows });
+    this.step(this.cores.source, {
+      type: 'tick',
+      now,
+      view,
+      peers,
+      canBeSource,
+      runs,
+      spared,
+      suspected,
+      follows,
+    });
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
@@ -240,7 +250,7 @@ export class SessionDriver implements SessionContext {
     this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     const message = decodeSessionMail(bytes);
     const now = this.ports.now();
     if (message === null) return this.ports.log('warn', 'malformed control message', { from });
@@ -345,8 +355,8 @@ export class SessionDriver implements SessionContext {
       beside: '',
       based: false,
       verify: false,
-      pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
-      batches: this.ports.speaks(peer) >= diskBatchProtocol,
+      pageRuns: this.ports.protocolOf(peer) >= largeGuestProtocol,
+      batches: this.ports.protocolOf(peer) >= diskBatchProtocol,
       intents: disks?.intents,
       ...fields,
     });

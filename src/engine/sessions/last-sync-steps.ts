@@ -119,7 +119,7 @@ export class LastSyncSteps {
       complete = false;
     }
     if (!driver.isCurrent(session)) return;
-    const recorded = await disks.level();
+    const recorded = await disks.markInSync();
     driver.answer(session, complete && recorded ? { type: 'loaded' } : notStored);
   }
 }

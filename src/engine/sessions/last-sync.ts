@@ -37,11 +37,11 @@ interface Run {
   proposedAt: Milliseconds | null;
 }
 
-export interface LastSyncPorts extends Pick<EnginePorts, 'log' | 'speaks'> {
+export interface LastSyncPorts extends Pick<EnginePorts, 'log' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'propose'>;
   readonly disks: Pick<DiskRecord, 'servesIn'>;
   readonly keeper: Pick<GuestKeeper, 'state'>;
-  readonly roster: Pick<Roster, 'bootable' | 'isHeard'>;
+  readonly roster: Pick<Roster, 'bootable' | 'isReachable'>;
   readonly transfer: Pick<SessionDriver, 'active' | 'find' | 'ask' | 'abort' | 'answer'>;
   now(): Milliseconds;
   primary(): NodeId | null;
@@ -74,7 +74,7 @@ export class LastSync {
   tick(leading: LeadingFacts | null, wanted: boolean): void {
     const { transfer, roster, keeper } = this.ports;
     this.pollTarget(
-      (peer) => this.ports.primary() === peer && roster.isHeard(peer) && keeper.state.phase === 'absent',
+      (peer) => this.ports.primary() === peer && roster.isReachable(peer) && keeper.state.phase === 'absent',
     );
     const { run } = this;
     if (run === null) return;
@@ -89,7 +89,7 @@ export class LastSync {
     if (now - run.since >= (wanted ? bootMs : offMs)) return this.propose(run, now);
     const session = transfer.find('last-sync', 'source');
     if (session !== null)
-      return transfer.answer(session.id, { type: 'poll', viable: roster.isHeard(session.peer) });
+      return transfer.answer(session.id, { type: 'poll', viable: roster.isReachable(session.peer) });
     // Wait for the guest's queue: its last writes are known only once QEMU has exited.
     if (transfer.active) return;
     const next = this.candidates(leading).find(({ node }) => !run.tried.includes(node));
@@ -123,7 +123,9 @@ export class LastSync {
         if (witness || report === null || progress.acked[node] === null) return false;
         const usable = report.disks === 'whole' || report.phase === 'applying';
         return (
-          usable && this.ports.speaks(node) >= readinessProtocol && impairmentOf(report) < impairments.blocked
+          usable &&
+          this.ports.protocolOf(node) >= readinessProtocol &&
+          impairmentOf(report) < impairments.blocked
         );
       })
       .sort((a, b) => isBootable(b) - isBootable(a));

@@ -109,7 +109,7 @@ export class ResyncSourceSteps {
     const { plane, queue } = this.ports;
     const passive = this.driver.sessions.some((one) => one.session === session && one.passive);
     queue.bases.set(peer, op);
-    queue.copied(peer);
+    queue.recordCheckpoint(peer);
     if (passive) queue.stream.begins();
     this.sending = { session, peer };
     this.ports.captures({ session, peer, op, passive });
@@ -139,7 +139,7 @@ export class ResyncSourceSteps {
     const { sending } = this;
     if (sending?.session !== session) return;
     this.sending = null;
-    this.ports.cutOff(sending.peer, 'the guest resumed before its pages were sent');
+    this.ports.dropConnection(sending.peer, 'the guest resumed before its pages were sent');
     // The resume must wait for the drop: QEMU reacts quickly, while the data plane may be waiting for a CPU.
     this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
     this.ports.plane.transferSettle(session);
@@ -148,7 +148,7 @@ export class ResyncSourceSteps {
   private onFinished(record: TransferRecord): void {
     this.records.push(record);
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
-    if (record.continues !== true) this.waiters.tell(record);
+    if (record.continues !== true) this.waiters.notify(record);
     if (record.ok) this.ports.resynced(record);
     // A failure before the vm-sync leaves the common base valid, since dirty tracking restarts only there.
     else if (record.op !== 0) {

@@ -70,7 +70,7 @@ export class ResyncTargetSteps {
     if (this.driver.receiving?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
   }
 
-  syncHeard(op: Op): void {
+  onVmSync(op: Op): void {
     this.lastVmSync = { op, at: this.ports.now() };
   }
 
@@ -78,7 +78,7 @@ export class ResyncTargetSteps {
    * Called when the log delivers a vm-boot entry. Returns whether the running resync brings a state that is
    * newer than that boot.
    */
-  bootHeard(op: Op): boolean {
+  onVmBoot(op: Op): boolean {
     const status = this.driver.receiving;
     if (status === null) return false;
     const older = (status.phase === 'applying' || status.phase === 'loading') && this.arrived.op < op;
@@ -123,7 +123,7 @@ export class ResyncTargetSteps {
         return 'frozen';
       case 'running':
         // A primary with a newer release knows of the reservation, and offers only resyncs that cannot wait.
-        return keeper.has('reserved') && this.ports.speaks(source) < verdictProtocol ? 'busy' : 'live';
+        return keeper.has('reserved') && this.ports.protocolOf(source) < verdictProtocol ? 'busy' : 'live';
       case 'absent':
       case 'adopted':
         return 'none';
@@ -174,7 +174,7 @@ export class ResyncTargetSteps {
       await queue.stream.quiesce();
       const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
       if (epoch > 0) queue.rebase(peer, epoch);
-      if (!keep && (await disks?.beginFill()) === false) return { type: 'failed', why: unrecorded };
+      if (!keep && (await disks?.beginInitialSync()) === false) return { type: 'failed', why: unrecorded };
       if (disks?.note.content !== 'whole') queue.generations?.forget();
       return {
         type: 'prepared',
@@ -191,7 +191,7 @@ export class ResyncTargetSteps {
     const places = guest?.disks ?? [];
     this.driver.open(effect, {
       based,
-      disks: this.kept || disks === null ? places : disks.toFill(places),
+      disks: this.kept || disks === null ? places : disks.placesForInitialSync(places),
       diskChanges: !based && generation > 0 ? queue.generations?.changedSince(generation) : undefined,
       beside: this.kept ? this.driver.options.files.beside : '',
       mustStage: offer.keep,
@@ -243,7 +243,9 @@ export class ResyncTargetSteps {
     // A kept guest reaches the vm-sync only after the whole checkpoint has arrived, so use the earlier time.
     const since = Math.min(deliveredAt, this.progressAt);
     const passive = status.offer.stream?.passive ?? false;
-    await disks?.level(status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0));
+    await disks?.markInSync(
+      status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0),
+    );
     if (passive) this.passive.joined(since);
     else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
     if (this.driver.isCurrent(status.id)) {

@@ -14,7 +14,7 @@ import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PauseTurns } from './pause-turns.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
-export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'log' | 'activity'> {
+export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' | 'log' | 'activity'> {
   readonly plane: Pick<
     DataPlane,
     Extract<keyof DataPlane, `transfer${string}`> | 'progress' | 'sendMail' | 'streamDrop'
@@ -34,7 +34,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
     | 'prepare'
     | 'collect'
     | 'freeze'
-    | 'copied'
+    | 'recordCheckpoint'
     | 'changedSince'
     | 'resume'
   >;
@@ -44,15 +44,15 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'lo
     | 'content'
     | 'files'
     | 'intents'
-    | 'beginFill'
-    | 'toFill'
+    | 'beginInitialSync'
+    | 'placesForInitialSync'
     | 'invalidate'
     | 'beginApply'
     | 'endApply'
-    | 'level'
+    | 'markInSync'
   > | null;
   /** Drops the connection to the peer and requests a new one, so that pending writes to it are never sent. */
-  cutOff(peer: NodeId, why: string): void;
+  dropConnection(peer: NodeId, why: string): void;
   /** Whether a resync that begins now should leave the peer passive. */
   wantsPassive(peer: PeerFacts): boolean;
   primary(): NodeId | null;

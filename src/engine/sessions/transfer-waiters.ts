@@ -28,7 +28,7 @@ export class TransferWaiters {
     });
   }
 
-  tell(record: TransferRecord): void {
+  notify(record: TransferRecord): void {
     this.settle(({ peer }) => peer === record.peer, record);
   }
 

@@ -18,7 +18,7 @@ import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 
-export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'speaks'> {
+export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'propose'>;
   readonly keeper: Pick<GuestKeeper, 'mark' | 'runs' | 'has' | 'send'>;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'stop'>;
@@ -115,7 +115,7 @@ export class Adoption {
   }
 
   private allKnowClaims(members: readonly NodeId[]): boolean {
-    return members.every((member) => this.ports.speaks(member) >= adoptionProtocol);
+    return members.every((member) => this.ports.protocolOf(member) >= adoptionProtocol);
   }
 
   private get hasConsistentDisks(): boolean {

@@ -3,9 +3,9 @@
  * applies an operator's decision to discard state.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { bootModes, BootRests, decideBoot } from '../../guest/boot-policy.js';
+import { bootModes, BootBackOff, decideBoot } from '../../guest/boot-policy.js';
 import { keepsBootableAt } from '../../guest/bootable-set.js';
-import { countOnWord, encodeInSync } from '../../guest/in-sync.js';
+import { countOnOperatorChoice, encodeInSync } from '../../guest/in-sync.js';
 import type { Succession } from '../../guest/succession.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
@@ -46,7 +46,7 @@ export interface LeadingFacts {
 const operatorReason = 'an operator has discarded the newest state';
 
 export class Boots {
-  readonly rests: BootRests;
+  readonly rests: BootBackOff;
   /** This primary has booted the VM, and other members are still in their boot or initial sync. */
   starting = false;
   private readonly options: EngineOptions;
@@ -61,7 +61,7 @@ export class Boots {
   constructor(options: EngineOptions, ports: BootsPorts) {
     this.options = options;
     this.ports = ports;
-    this.rests = new BootRests(options.boot);
+    this.rests = new BootBackOff(options.boot);
   }
 
   /** What the VM is waiting for, while this replica leads and no guest may serve; otherwise null. */
@@ -88,7 +88,7 @@ export class Boots {
   /** Marks the next boot as intended, so that it does not count towards a crash loop. */
   expect(reason: string): void {
     this.reason = reason;
-    this.rests.forgive();
+    this.rests.endedOnPurpose();
   }
 
   /** Decides whether to boot the VM and to admit input. `wanted`: the VM should be running. */
@@ -113,7 +113,7 @@ export class Boots {
         lastBootOp: keeper.history.bootOp,
         bootsHere: wanted && succession.type === 'boot' && succession.node === own.node,
         bootProposed: this.proposedAt !== null,
-        restUntil: this.rests.until,
+        backOffUntil: this.rests.until,
         quorumReadyAt: this.quorumReadyAt,
       },
       this.options.boot,
@@ -123,13 +123,13 @@ export class Boots {
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
     if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
-      this.anew(survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual), now);
+      this.proposeBoot(survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual), now);
     }
     this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);
   }
 
   /** Proposes a cold boot, which stops every guest and boots the VM on this member. */
-  anew(reason: string, now: Milliseconds): void {
+  proposeBoot(reason: string, now: Milliseconds): void {
     if (this.proposedAt !== null) return;
     this.proposedAt = now;
     this.reason = reason;
@@ -145,7 +145,7 @@ export class Boots {
    * for no other member, it continues from the guest or the disks of `from`, even if they are out of date.
    * Returns the reason for a refusal; null: done.
    */
-  giveUp(discarded: readonly NodeId[], from: NodeId | null, view: View): string | null {
+  discardMembers(discarded: readonly NodeId[], from: NodeId | null, view: View): string | null {
     const { roster, plane } = this.ports;
     const survey = roster.survey();
     const { succession } = survey;
@@ -158,7 +158,7 @@ export class Boots {
     if (refused !== null) return refused;
     for (const peer of discarded) {
       this.ports.log('warn', "GUEST_GIVEN_UP: an operator discards the member's guest", { peer });
-      roster.holders.giveUp(peer);
+      roster.holders.assumeNoGuest(peer);
     }
     const left = survey.members.filter(
       ({ node }) => succession.members.includes(node) && !discarded.includes(node),
@@ -166,7 +166,7 @@ export class Boots {
     if (guest === undefined) this.reason = operatorReason;
     // The choice goes through the log, so that the chosen member knows of it when it leads next.
     else if (left.every(({ rank }) => rank !== 'unknown'))
-      plane.propose(entryKinds.inSync, encodeInSync({ members: [guest], count: countOnWord }));
+      plane.propose(entryKinds.inSync, encodeInSync({ members: [guest], count: countOnOperatorChoice }));
     return null;
   }
 
@@ -179,7 +179,7 @@ export class Boots {
     const { succession, own } = roster.survey();
     if (succession.type !== 'wait') return null;
     if (succession.stale.includes(own.node)) {
-      plane.propose(entryKinds.inSync, encodeInSync({ members: [own.node], count: countOnWord }));
+      plane.propose(entryKinds.inSync, encodeInSync({ members: [own.node], count: countOnOperatorChoice }));
       return null;
     }
     return disks === null ? null : disks.choose(own.node, view);
@@ -218,12 +218,12 @@ export class Boots {
     }
     const { members, stale } = succession.type === 'wait' ? succession : { members: [], stale: [] };
     const first = this.ports.keeper.history.bootOp === 0;
-    const restUntil = first ? facts.since + this.options.boot.firstBootWaitMs : this.rests.until;
+    const backOffUntil = first ? facts.since + this.options.boot.firstBootWaitMs : this.rests.until;
     const since = this.waiting?.since ?? facts.now;
     const logged = members.length > 0 && facts.now - since >= briefMs;
     if (logged && this.waiting?.logged !== true)
       this.ports.log('warn', 'the VM waits for members that may have its newest state', { members });
     const guest = stale.length > 0 ? 'behind' : 'none';
-    this.waiting = { guest, since, members, bootAt: members.length > 0 ? null : restUntil, logged };
+    this.waiting = { guest, since, members, bootAt: members.length > 0 ? null : backOffUntil, logged };
   }
 }

@@ -154,15 +154,15 @@ export class DiskRecord {
    * Called before a resync to a member without a guest. Marks the disks as partial unless they are
    * consistent. Resolves to false if that mark cannot be stored, and the disks must then not be written.
    */
-  async beginFill(): Promise<boolean> {
+  async beginInitialSync(): Promise<boolean> {
     return this.latest.content === 'whole' || this.markPartial();
   }
 
   /**
-   * Returns where a resync writes, after `beginFill`. Data for consistent disks is staged, so that they stay
+   * Returns where a resync writes, after `beginInitialSync`. Data for consistent disks is staged, so that they stay
    * consistent until all of it has arrived. Partial disks are written in place.
    */
-  toFill(places: readonly DiskPlace[]): readonly DiskPlace[] {
+  placesForInitialSync(places: readonly DiskPlace[]): readonly DiskPlace[] {
     return this.isStoredAs('partial') ? places.map((place) => ({ ...place, beside: '' })) : places;
   }
 
@@ -174,7 +174,7 @@ export class DiskRecord {
 
   /**
    * Called before staged pages are applied to the disks. `atomic`: a power failure cannot leave them torn.
-   * Resolves to false as `beginFill` does.
+   * Resolves to false as `beginInitialSync` does.
    */
   async beginApply(atomic: boolean): Promise<boolean> {
     this.applying = atomic;
@@ -194,7 +194,7 @@ export class DiskRecord {
    * Resolves to whether the stored note allows a boot from these disks. Usually it did before, and then this
    * does not wait for the write.
    */
-  async level(comparedAll = false): Promise<boolean> {
+  async markInSync(comparedAll = false): Promise<boolean> {
     const now = this.notes.now();
     const { behind = false, levelAt } = this.note;
     const wasBootable = this.note.content === 'whole' && !behind && levelAt > 0;

@@ -40,10 +40,10 @@ const delayingConditions: readonly GuestCondition[] = ['diverged', 'lagging', 'h
 export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
   readonly plane: Pick<DataPlane, 'sendMail'>;
   readonly peers: Pick<Peers, 'connected'>;
-  readonly boots: Pick<Boots, 'anew'>;
+  readonly boots: Pick<Boots, 'proposeBoot'>;
   readonly keeper: Pick<
     GuestKeeper,
-    'summary' | 'runs' | 'has' | 'send' | 'set' | 'quarantine' | 'mayGiveUp'
+    'summary' | 'runs' | 'has' | 'send' | 'set' | 'quarantine' | 'setFreezeOnMemoryError'
   >;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
@@ -53,7 +53,7 @@ export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided
   /** Transfers leadership to the member. Resolves to whether that member now leads. */
   transferTo(member: NodeId): Promise<boolean>;
   /** Requests a prompt tick. */
-  stir(): void;
+  requestTick(): void;
 }
 
 export class Guard {
@@ -116,7 +116,7 @@ export class Guard {
   observe(now: Milliseconds, observation: Observation): void {
     this.ports.survey();
     this.step(now, { type: 'observed', observation });
-    this.ports.stir();
+    this.ports.requestTick();
   }
 
   /**
@@ -168,7 +168,7 @@ export class Guard {
     return this.core.objection(now, member);
   }
 
-  onMail(now: Milliseconds, node: NodeId, bytes: Uint8Array): void {
+  onMessage(now: Milliseconds, node: NodeId, bytes: Uint8Array): void {
     const fault = announcedFaults[bytes[1] ?? 0];
     if (fault !== undefined) this.step(now, { type: 'announced', node, fault });
   }
@@ -193,7 +193,7 @@ export class Guard {
   private setExpendable(guest: string, is: boolean): void {
     if (this.expendable?.guest === guest && this.expendable.is === is) return;
     this.expendable = { guest, is };
-    this.ports.keeper.mayGiveUp(is);
+    this.ports.keeper.setFreezeOnMemoryError(is);
   }
 
   /**
@@ -322,7 +322,7 @@ export class Guard {
       case 'boot':
         // Propose the boot first, so that the next primary knows of it. The quarantine keeps the guest's
         // memory as evidence until the next guest starts.
-        boots.anew(reason, now);
+        boots.proposeBoot(reason, now);
         return void keeper.quarantine(text, 'guest');
     }
   }

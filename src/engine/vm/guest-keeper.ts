@@ -28,7 +28,7 @@ export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
   panicked(reason: string): void;
   entered(phase: GuestPhase): void;
   /** Requests a prompt tick, to report a condition that was set or cleared. */
-  stir(): void;
+  requestTick(): void;
 }
 
 /** A fault counts as ended if it does not recur within this many retry intervals. */
@@ -86,7 +86,7 @@ export class GuestKeeper {
       return this.ports.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
     for (const effect of effects) this.carryOut(effect);
-    if (event.type === 'condition' && this.has(event.condition) !== had) this.ports.stir();
+    if (event.type === 'condition' && this.has(event.condition) !== had) this.ports.requestTick();
   }
 
   set(condition: GuestCondition, holds: boolean): void {
@@ -109,8 +109,8 @@ export class GuestKeeper {
     return runs;
   }
 
-  mayGiveUp(may: boolean): void {
-    this.ports.queue.enqueue((guest) => guest.mayGiveUp(may));
+  setFreezeOnMemoryError(may: boolean): void {
+    this.ports.queue.enqueue((guest) => guest.setFreezeOnMemoryError(may));
   }
 
   /**
@@ -235,7 +235,7 @@ export class GuestKeeper {
       } catch (error) {
         callbacks.onExit(`QEMU_LOST it cannot be adopted: ${messageOf(error)}`);
       }
-      this.ports.stir();
+      this.ports.requestTick();
     });
   }
 

@@ -231,7 +231,7 @@ export class GuestQueue {
   }
 
   /** Records that a checkpoint for the peer is being taken now. */
-  copied(peer: NodeId): void {
+  recordCheckpoint(peer: NodeId): void {
     this.changedAtCheckpoint.set(peer, this.allChanged);
   }
 

@@ -30,7 +30,7 @@ export class LanWatch {
   }
 
   /** Records a member's count. `frames`: the total that its tap has received since the member started. */
-  heard(member: NodeId, frames: number, now: Milliseconds): void {
+  recordFrames(member: NodeId, frames: number, now: Milliseconds): void {
     const tap = this.taps.get(member);
     // Any change counts as activity, even a decrease, which means that the member has restarted.
     if (tap !== undefined && frames === tap.frames) return;
@@ -57,7 +57,7 @@ export class LanWatch {
    * If the tap of `member` has been silent for a while, returns the members whose taps received frames
    * meanwhile. The member with the most frames is first.
    */
-  hearingInstead(member: NodeId, now: Milliseconds): NodeId[] {
+  receivingInstead(member: NodeId, now: Milliseconds): NodeId[] {
     const tap = this.taps.get(member);
     if (tap === undefined || now - tap.movedAt < this.options.deafMs) return [];
     const since = [...this.taps].map(([other, { frames, movedAt }]) => {

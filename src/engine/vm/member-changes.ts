@@ -37,17 +37,17 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 /** `refused`: the change was not proposed. */
 export type MemberOutcome = ChangeOutcome | { readonly refused: string };
 
-export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'speaks'> {
+export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'protocolOf'> {
   readonly membership: Pick<SharedMembership, 'current' | 'seats' | 'stored' | 'propose'>;
   readonly latency: FsyncTimes;
-  readonly peers: Pick<Peers, 'reports' | 'reaches' | 'isHeard'>;
-  readonly roster: Pick<Roster, 'isHeard'>;
+  readonly peers: Pick<Peers, 'reports' | 'reaches' | 'isActiveSince'>;
+  readonly roster: Pick<Roster, 'isReachable'>;
   readonly record: Pick<SharedRecord, 'current' | 'isOnMajority'>;
   readonly disks: Pick<DiskRecord, 'isKnown'> | null;
   verdict(facts: LeadingFacts): Verdict<NodeId>;
   /** Returns an upper bound on the length of this replica's leases. */
   leaseMs(): Milliseconds;
-  handsOver(): boolean;
+  isTransferringLeadership(): boolean;
 }
 
 interface Request {
@@ -177,7 +177,7 @@ export class MemberChanges {
     const { voters, since } = request.staying;
     // Activity within the first lease proves nothing, because it may have been in flight.
     const alive = voters.filter(
-      (node) => node === this.options.core.self || peers.isHeard(node, since + this.ports.leaseMs()),
+      (node) => node === this.options.core.self || peers.isActiveSince(node, since + this.ports.leaseMs()),
     );
     if (alive.length >= majorityOf(voters.length)) return true;
     request.obstacle = 'too few of the remaining members are reachable for a majority';
@@ -194,7 +194,7 @@ export class MemberChanges {
 
   private couldVote(node: NodeId, { acked }: PlaneProgress): boolean {
     const { peers, roster } = this.ports;
-    return acked[node] !== null && roster.isHeard(node) && peers.reports.get(node)?.recovering === false;
+    return acked[node] !== null && roster.isReachable(node) && peers.reports.get(node)?.recovering === false;
   }
 
   /**
@@ -208,7 +208,7 @@ export class MemberChanges {
       ({ id, name }) =>
         id !== this.options.core.self &&
         !(change.type === 'remove' && change.name === name) &&
-        this.ports.speaks(id) < membershipProtocol,
+        this.ports.protocolOf(id) < membershipProtocol,
     );
     return older === undefined ? null : `${older.name} runs an older release, or has not been reachable`;
   }
@@ -216,7 +216,7 @@ export class MemberChanges {
   /** Returns what the change must wait for; null: nothing. */
   private obstacle(change: MemberChange, facts: LeadingFacts): string | null {
     const { membership, record, disks } = this.ports;
-    if (this.ports.handsOver()) return 'a leadership transfer is under way';
+    if (this.ports.isTransferringLeadership()) return 'a leadership transfer is under way';
     if (change.type === 'add') return null;
     const { id, role } = memberNamed(membership.current, change.name)!;
     if (change.type === 'remove' && role === 'learner') return null;

@@ -16,10 +16,10 @@ import type { Roster } from './roster.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
+export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'protocolOf'> {
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'send'>;
   readonly queue: Pick<GuestQueue, 'enqueue'>;
-  readonly roster: Pick<Roster, 'holders' | 'isHeard'>;
+  readonly roster: Pick<Roster, 'holders' | 'isReachable'>;
   readonly boots: Pick<Boots, 'expect'>;
   readonly record: Pick<SharedRecord, 'current' | 'commit' | 'propose'>;
 }
@@ -82,7 +82,7 @@ export class Power {
     if (desired === 'down' && this.desired(view) === 'stopped') return Promise.resolve('done');
     // Members with an older release have no desired state to store, so they count as having stored it.
     const isOlder = (node: NodeId): boolean =>
-      roster.isHeard(node) && this.ports.speaks(node) < verdictProtocol;
+      roster.isReachable(node) && this.ports.protocolOf(node) < verdictProtocol;
     return record.commit(
       { power: this.next(view, desired, graceMs) },
       view,
@@ -142,7 +142,7 @@ export class Power {
     if (
       succession.type === 'boot' &&
       succession.node !== own.node &&
-      this.ports.speaks(succession.node) < verdictProtocol &&
+      this.ports.protocolOf(succession.node) < verdictProtocol &&
       members.some(({ rank }) => rank === 'stale')
     )
       return this.propose(facts, { halt: 'reset' });

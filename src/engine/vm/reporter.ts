@@ -12,7 +12,7 @@ import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
 import type { EnginePorts } from '../types.js';
 
-export interface ReporterPorts extends Pick<EnginePorts, 'speaks'> {
+export interface ReporterPorts extends Pick<EnginePorts, 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary'>;
   readonly roster: Pick<Roster, 'holders' | 'report'>;
@@ -70,6 +70,6 @@ export class Reporter {
   private send(report: GuestReport): void {
     const { peers, plane } = this.ports;
     for (const peer of peers.connected)
-      plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
+      plane.sendMail(peer, encodeGuestReport(report, this.ports.protocolOf(peer)));
   }
 }

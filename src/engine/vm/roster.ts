@@ -29,7 +29,7 @@ import type { EngineOptions } from '../types.js';
 export interface RosterPorts {
   readonly plane: Pick<DataPlane, 'keepLogFrom' | 'progress'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'summary'>;
-  readonly peers: Pick<Peers, 'connected' | 'reports' | 'isHeard' | 'report'>;
+  readonly peers: Pick<Peers, 'connected' | 'reports' | 'isActiveSince' | 'report'>;
   readonly disks: Pick<DiskRecord, 'note' | 'content' | 'onReport'> | null;
   now(): Milliseconds;
   host(): Omit<HostReport, 'reaches'>;
@@ -78,7 +78,7 @@ export class Roster {
    * log is discarded and restarts there.
    */
   follows(agreeOp: Op, restarts: boolean): void {
-    if (restarts) this.inSync.passedOver(agreeOp);
+    if (restarts) this.inSync.logRestarted(agreeOp);
     if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
     this.holders.follows(agreeOp, restarts);
     this.bootable.follows(agreeOp, restarts);
@@ -86,21 +86,21 @@ export class Roster {
   }
 
   /** Handles a committed entry. `proposer`: the primary of the entry's view; null: unknown. */
-  told(entry: LoggedEntry, proposer: NodeId | null): void {
+  onEntry(entry: LoggedEntry, proposer: NodeId | null): void {
     const before = this.bootable.neededOp;
-    this.holders.told(entry, proposer);
+    this.holders.onEntry(entry, proposer);
     this.bootable.onEntry(entry);
     if (this.bootable.neededOp !== before) this.retainBootableEntry();
   }
 
-  hears(member: NodeId, report: GuestReport): void {
-    this.holders.said(member, report);
-    this.inSync.hears(report);
+  onReport(member: NodeId, report: GuestReport): void {
+    this.holders.onReport(member, report);
+    this.inSync.onReport(report);
     this.ports.disks?.onReport(report);
   }
 
   /** Whether the link to the peer works in both directions. */
-  isHeard(peer: NodeId): boolean {
+  isReachable(peer: NodeId): boolean {
     const { reaches } = this.ports.peers.report(peer);
     return this.receivesFrom(peer) && (reaches === null || hasMember(reaches, this.options.core.self));
   }
@@ -110,7 +110,7 @@ export class Roster {
    * does not close it.
    */
   receivesFrom(peer: NodeId): boolean {
-    return this.ports.peers.isHeard(
+    return this.ports.peers.isActiveSince(
       peer,
       this.ports.now() - bounds.silentReports * this.options.reportIntervalMs,
     );
@@ -122,7 +122,7 @@ export class Roster {
    */
   receivesFromMajority(): boolean {
     const since = this.ports.now() - (bounds.silentReports / 2) * this.options.reportIntervalMs;
-    return this.isMajority((peer) => this.ports.peers.isHeard(peer, since));
+    return this.isMajority((peer) => this.ports.peers.isActiveSince(peer, since));
   }
 
   report(asOf: Op, heard: number, { view, recovering } = this.ports.consensus()): GuestReport {
@@ -136,7 +136,7 @@ export class Roster {
       admittedBootOp,
       syncOp,
       asOf,
-      inSync: this.inSync.told,
+      inSync: this.inSync.reportedMask,
       heard,
       view,
       recovering,
@@ -161,12 +161,12 @@ export class Roster {
     const { rebootWaitMs } = this.options.boot;
     // Restart the wait for absent members while this replica is cut off or stalled: when a network recovers,
     // its ports come up seconds apart.
-    const isCutOff = !this.isMajority((peer) => this.isHeard(peer));
+    const isCutOff = !this.isMajority((peer) => this.isReachable(peer));
     if (isCutOff || now - this.watch.at > rebootWaitMs / 2) this.watch.since = now;
     this.watch.at = now;
     const reportOf = (node: NodeId): GuestReport | null => {
       if (node === self) return this.report(0, 0, consensus);
-      return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
+      return this.isReachable(node) ? (peers.reports.get(node) ?? null) : null;
     };
     // Nothing relies on a learner, so a learner appears only in its own survey.
     const members = (voters.includes(self) ? voters : [...voters, self]).map((node): RankedMember => {

@@ -57,7 +57,7 @@ export class StreamDisks {
     }
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
+  onMessage(from: NodeId, bytes: Uint8Array): void {
     this.named = decodeAnchor(bytes);
     if (this.named === null) return this.ports.log('warn', 'malformed control message', { from });
     this.follow();
@@ -88,7 +88,7 @@ export class StreamDisks {
     const { reached, named } = this;
     if (named === null || reached?.branch !== named.branch || reached.epoch !== named.epoch) return;
     if (keeper.has('passive') && keeper.summary.syncOp === reached.syncOp)
-      queue.generations?.name(named.lineage);
+      queue.generations?.assignGeneration(named.lineage);
     this.reached = null;
   }
 }

@@ -16,7 +16,7 @@ export interface VotersPorts extends Pick<EnginePorts, 'log'> {
   /**
    * Whether a leadership transfer is in progress. Its target needs the whole log, so no probe is appended.
    */
-  handsOver(): boolean;
+  isTransferringLeadership(): boolean;
 }
 
 export class Voters {
@@ -64,7 +64,7 @@ export class Voters {
     // off.
     const awaitsEntry = this.late.some((node) => acked[node] === lastOp);
     const isDue = awaitsEntry ? idleMs >= voteLagMs / 10 : idleMs >= idleEntryMs && gate === 'open';
-    if (!isDue || this.ports.handsOver()) return;
+    if (!isDue || this.ports.isTransferringLeadership()) return;
     this.lastEntry.at = now;
     this.ports.plane.propose(entryKinds.noop, new Uint8Array());
   }

@@ -1,6 +1,6 @@
 /** Times the phases of the last failover, for `falcon status`. All durations are in milliseconds. */
 
-export interface Takeover {
+export interface FailoverTimes {
   readonly view: number;
   /** When the gate opened, on the engine's clock. */
   readonly openedAt: number;
@@ -14,14 +14,14 @@ export interface Takeover {
   readonly gateMs: number;
 }
 
-export class TakeoverClock {
-  last: Takeover | null = null;
+export class FailoverClock {
+  last: FailoverTimes | null = null;
   private heartbeatAt: number | null = null;
   private candidateAt: number | null = null;
   private leadingAt: number | null = null;
   private caughtUpAt: number | null = null;
 
-  heard(at: number): void {
+  onHeartbeat(at: number): void {
     this.heartbeatAt = at;
     this.candidateAt = null;
   }
