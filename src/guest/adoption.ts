@@ -3,8 +3,8 @@
  *
  * A primary marks its guest with its view before that guest serves. The mark stays with the QEMU process, and
  * certifies that the guest has all state that clients have seen up to and including that view. No guest
- * serves before an in-sync entry of its primary's view is committed. So a marked guest has the newest state
- * until the log has an in-sync entry of a later view, or a later boot.
+ * serves before its primary has committed a log entry for the in-sync set. So a marked guest has the newest
+ * state until the log has such an entry of a later view, or a later boot.
  *
  * The mark is removed before anything else changes the guest, so a guest with a half-applied checkpoint has
  * no mark.
@@ -19,15 +19,15 @@ import type { LoggedEntry } from './bootable-set.js';
 /** The log as a daemon finds it at its start. */
 export interface RecoveredFacts {
   readonly tail: LogTail;
-  /** The log's last in-sync and `vm-boot` entries. */
+  /** The log's last entry for the in-sync set, and its last `vm-boot` entry. */
   readonly setEntries: readonly LoggedEntry[];
   /** The view of the last entry that the log has discarded; 0: it has discarded none. */
   readonly baseView: View;
 }
 
 /**
- * Returns why the recovered log rules out adopting the guest, or null if it does not. Entries that arrive
- * later may still rule it out.
+ * Returns why the recovered log rules out adopting the guest that the previous daemon left, or null if it
+ * does not. Entries that arrive later may still rule it out.
  */
 export function whyStale(mark: GuestMark, { tail, setEntries, baseView }: RecoveredFacts): string | null {
   if (tail.last.op < mark.bootOp || baseView > mark.view) return 'the log lacks entries that could tell';

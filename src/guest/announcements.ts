@@ -1,4 +1,4 @@
-/** The events that concern the entire VM, and the rule for when a change of the verdict is announced. */
+/** The events that concern the entire VM, and the rule for when a change of its protection is announced. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { HaltCause, Verdict } from './verdict.js';
 
@@ -14,7 +14,7 @@ export type Announcement =
 
 export class ProtectionWatch {
   private readonly settleMs: Milliseconds;
-  /** The level that was announced last; null: none since this replica became primary or the VM started. */
+  /** The protection level announced last; null: none since this replica became primary or the VM started. */
   private announced: ProtectionLevel | null = null;
   private quietUntil: Milliseconds = Infinity;
 
@@ -27,8 +27,8 @@ export class ProtectionWatch {
   }
 
   /**
-   * Returns the announcement that is due, if any. `verdict` is this replica's own verdict if it is the
-   * primary, `quiet` if another primary announces or the VM is starting, and null if there is no primary.
+   * Returns the announcement that is due, if any. `verdict` is this replica's own protection verdict if it is
+   * the primary, `quiet` if another primary announces or the VM is starting, and null if there is no primary.
    */
   look(now: Milliseconds, verdict: Verdict<NodeId> | 'quiet' | null): Announcement | null {
     if (verdict === 'quiet' || verdict?.outage === 'stopped' || verdict?.outage === 'booting') {

@@ -1,8 +1,8 @@
 /**
  * Decides when the primary boots guests, and when it admits input. The decision is a pure function of facts.
  *
- * A guest starts at a `vm-boot` entry of the log, and executes every frame after it. A new `vm-boot` stops
- * all guests of earlier ones, so it is proposed only when succession.ts has found that no state is lost.
+ * A guest starts at a `vm-boot` log entry, and executes every frame after it. A new such entry stops all
+ * guests of earlier ones, so it is proposed only when succession.ts has found that no state is lost.
  *
  * If each member boots its own guest, input is admitted only after waiting for those guests. If the backups
  * get theirs by an initial sync, input does not wait: `output.whenUnprotected` decides whether clients get
@@ -31,7 +31,7 @@ export interface BootFacts {
   readonly lastBootOp: number;
   /** The VM should be running, and this member is the one on which it must boot. */
   readonly bootsHere: boolean;
-  /** A `vm-boot` was proposed, and is not committed yet. */
+  /** A `vm-boot` log entry was proposed, and is not committed yet. */
   readonly bootProposed: boolean;
   /** The earliest time for another boot. It backs off while guests keep exiting soon after they boot. */
   readonly backOffUntil: number;
@@ -40,8 +40,8 @@ export interface BootFacts {
 }
 
 /**
- * The first byte of a `vm-boot` entry. `each`: every member boots a guest. `clone`: only the primary does,
- * and the others get its guest by an initial sync.
+ * The first byte of a `vm-boot` log entry. `each`: every member boots a guest. `clone`: only the primary
+ * does, and the others get its guest by an initial sync.
  */
 export const bootModes = { each: 0, clone: 1 } as const;
 
@@ -53,7 +53,7 @@ export interface BootPolicyOptions {
   readonly mode: keyof typeof bootModes;
   /** How long the first boot, with a new log, waits for members that have not reported. */
   readonly firstBootWaitMs: number;
-  /** With `clone`: for how long a boot counts as incomplete while initial syncs are outstanding. */
+  /** If only the primary boots (`clone`): how long a boot stays incomplete while initial syncs are due. */
   readonly fillWaitMs: number;
   /** How long input waits for members that have not reported, since they may have a guest too. */
   readonly rebootWaitMs: number;
@@ -156,7 +156,7 @@ export class BootBackOff {
     this.bootedAt = null;
   }
 
-  /** Called when a `vm-boot` entry is committed. */
+  /** Called when a `vm-boot` log entry is committed. */
   booted(now: number): void {
     const { againMinMs, againMaxMs } = this.options;
     const soon = this.bootedAt !== null && now - this.bootedAt < 2 * againMaxMs;

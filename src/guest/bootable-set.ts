@@ -1,20 +1,23 @@
 /**
  * The bootable set: the members whose disks may boot the VM in place of the disks that served last. They are
- * the members of the last in-sync entry in the log, if its primary has marked that entry as bootable.
+ * the members that the log's last entry for the in-sync set names, if its primary has marked that entry as
+ * bootable.
  *
  * No output is released that a member of the committed set does not cover, and an entry is proposed only when
  * all of its members cover all released output. So the last entry is valid whether or not it was committed
  * when its primary died.
  *
- * A `vm-boot` entry empties the set, unless it promises that no output of the new guest is released before
- * the next in-sync entry.
+ * A `vm-boot` log entry empties the set, unless it promises that no output of the new guest is released
+ * before the next entry for the in-sync set.
  */
 import type { NodeId } from '../consensus/types.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { Op } from '../wire/viewstamp.js';
 import { countAfterHalt, decodeInSync } from './in-sync.js';
 
-/** The offset of the byte in a `vm-boot` entry that is 1 if the entry keeps the bootable set. */
+/**
+ * The offset of the byte in a `vm-boot` log entry that is 1 if the entry keeps the set of bootable members.
+ */
 export const keepsBootableAt = 2;
 
 export interface LoggedEntry {
@@ -24,7 +27,7 @@ export interface LoggedEntry {
 }
 
 export interface BootableSet {
-  /** The op of the in-sync entry. */
+  /** The op of the log entry that recorded this set as the in-sync set. */
   readonly op: Op;
   /** The bootable members. If there are none, only the disks that served last may boot. */
   readonly members: readonly NodeId[];
@@ -36,23 +39,26 @@ const nobody: BootableSet = { op: 0, members: [], halted: false };
 
 export class BootableSets {
   /**
-   * In the order of the log. There is more than one set only while entries from before this replica's start
-   * may still be truncated.
+   * The sets of bootable members, in log order. There is more than one set only while entries from before
+   * this replica's start may still be truncated.
    */
   private sets: { readonly from: Op; readonly set: BootableSet }[] = [];
   private commitOp: Op = 0;
 
-  /** `recovered`: the last in-sync and `vm-boot` entries that the log had when the daemon started. */
+  /** `recovered`: the log's last entry for the in-sync set and its last `vm-boot` entry, at startup. */
   constructor(recovered: readonly LoggedEntry[]) {
     for (const entry of recovered) this.add(entry);
   }
 
-  /** The newest set. It is authoritative only on a primary that has committed the first entry of its view. */
+  /**
+   * The newest set of bootable members. It is authoritative only on a primary that has committed the first
+   * entry of its view.
+   */
   get current(): BootableSet {
     return this.sets.at(-1)?.set ?? nobody;
   }
 
-  /** The first op that the log must retain for the bootable set; 0: none is needed. */
+  /** The first op that the log must retain, because it names the bootable members; 0: none is needed. */
   get neededOp(): Op {
     return this.sets.find(({ set }) => set.members.length > 0)?.set.op ?? 0;
   }

@@ -1,6 +1,6 @@
 /**
  * The lifecycle of one replica's guest, as a pure function from events to effects. Events come from the log,
- * the hypervisor, resyncs, the guard and operators. Nothing else changes the state.
+ * the hypervisor, resyncs, health monitoring (the guard) and operators. Nothing else changes the state.
  *
  * Reading order: state.ts, this file, rank.ts (whether a member's guest is eligible for failover),
  * succession.ts (which guest serves next), disk-origin.ts (whose disks boot), protection.ts (the verdict).
@@ -18,19 +18,19 @@ export type GuestSummary = Pick<GuestReport, 'phase' | 'conditions' | 'bootOp' |
 
 /** What this replica knows about the VM's boots. Unlike `GuestState`, it outlasts the local guest. */
 export interface VmHistory {
-  /** The op of the newest `vm-boot` entry. */
+  /** The op of the newest `vm-boot` log entry. */
   readonly bootOp: Op;
   /** The op of the newest boot or halt. Any guest from before that op is obsolete. */
   readonly endedOp: Op;
-  /** The op of the newest `vm-boot` for which some member has admitted input. */
+  /** The op of the newest `vm-boot` log entry for which some member has admitted input. */
   readonly admittedBootOp: Op;
-  /** The `vm-boot` op of the last guest that ran on this replica; 0: none has. */
+  /** The op of the `vm-boot` log entry of the last guest that ran here; 0: none has. */
   readonly ranBootOp: Op;
   /** The number of guests that this replica has booted. */
   readonly boots: number;
 }
 
-/** These conditions describe the member and not its guest's state, so they survive a checkpoint. */
+/** These status flags describe the member and not its guest's memory, so they survive a checkpoint. */
 const outlastCheckpoints: readonly GuestCondition[] = ['reserved', 'host-degraded'];
 const none: Conditions = new Map();
 
@@ -156,7 +156,7 @@ export class GuestCore {
 
   /**
    * Guests that boot separately draw different random numbers, so an in-sync set names no backup that was
-   * only booted. Such a guest is therefore stale from the first in-sync entry on.
+   * only booted. Such a guest is therefore stale once the log records the first in-sync set.
    */
   private onSetChanged(now: Milliseconds, chosen: boolean): void {
     if (chosen) return this.makeAuthoritative('operator');

@@ -16,7 +16,9 @@ export type DepartureReason = (typeof departureReasons)[number];
 
 export interface DepartureFacts {
   readonly self: NodeId;
-  /** The primary and its verdict; null: no primary responds. */
+  /**
+   * The primary, and its report of the members' health and the VM's protection; null: no primary responds.
+   */
   readonly led: { readonly primary: NodeId; readonly verdict: Verdict<NodeId> } | null;
   /** The other members that are about to stop. */
   readonly departing: readonly NodeId[];
@@ -27,7 +29,8 @@ export interface DepartureFacts {
    */
   readonly newest: 'running' | 'paused' | null;
   /**
-   * The VM's power state, valid on the primary. `off`: the guest has shut down, and the last sync has ended.
+   * The VM's power state, valid on the primary. `off`: the guest has shut down, and the final resync of its
+   * disks to the backups has ended.
    */
   readonly power: 'on' | 'going-off' | 'off';
   /** An opaque token that changes whenever a resync makes progress. */

@@ -12,11 +12,11 @@ export type { Branch, DiskHistory };
 
 export interface DiskChanges {
   /**
-   * For each disk, the extents that may differ from the earlier point, in ascending order; null: any extent
-   * may differ.
+   * For each disk, the extents that may differ from the earlier `falcon backup`, in ascending order; null:
+   * any extent may differ.
    */
   readonly extents: readonly (readonly ExtentRun[])[] | null;
-  /** The history to store with the new point. */
+  /** The disks' change history, to be stored with the new backup. */
   readonly history: DiskHistory;
 }
 
@@ -39,7 +39,7 @@ export function baseGeneration(
 }
 
 /**
- * Compares a replica's snapshot with the `earlier` point.
+ * Compares a replica's disk snapshot with the `earlier` stored backup.
  *
  * `lineage` was read before the snapshot, so the snapshot contains all of its generations. `now` is the
  * replica's history read after the snapshot, so it includes every further change in the snapshot. It must

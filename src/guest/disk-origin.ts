@@ -2,9 +2,9 @@
  * Decides from whose disks a cold boot starts. The newest state that clients have seen is on the disks of the
  * member that served last (the server), and on those of the bootable members (bootable-set.ts).
  *
- * Each member stores a `DiskNote` that names the server. A primary serves only after a majority has stored a
- * note that names it as the server of its view, so any later majority finds the newest note. While the
- * primary serves, the note also tracks its durable log position.
+ * Each member stores a note (`DiskNote`): a record on its disk that names the server. A primary serves only
+ * after a majority has stored a note that names it as the server of its view, so any later majority finds the
+ * newest note. While the primary serves, the note also tracks its durable log position.
  *
  * The notes also expose storage that was rolled back. The server is always the first to know a note that
  * names it, so if it learns a newer one from others, its storage was rolled back. The entire in-sync set had
@@ -22,7 +22,7 @@ import { impairmentOf } from '../health/faults.js';
 export interface DiskOrigin {
   /** The member whose disks boot; null: no member's disks are proven to be the newest. */
   readonly member: NodeId | null;
-  /** The members that could provide that proof, and for which the boot waits. */
+  /** The members that could prove whose disks are the newest, and for which the boot waits. */
   readonly awaited: readonly NodeId[];
   /** An operator has chosen these disks, and accepts the loss of any newer state. */
   readonly chosen: boolean;
@@ -30,7 +30,10 @@ export interface DiskOrigin {
 
 type Served = Pick<GuestReport, 'servedView' | 'count' | 'servedOp'>;
 
-/** Orders two notes by view and count. The result is positive if `one` is the later. */
+/**
+ * Orders two records of which member served last, by view and count. The result is positive if `one` is the
+ * later.
+ */
 export function compareTerms(one: Served, other: Served): number {
   return one.servedView - other.servedView || one.count - other.count;
 }
@@ -42,8 +45,9 @@ function isNewer(one: Served, than: Served): boolean {
 }
 
 /**
- * Returns the note that `self` must store after it has received a peer's report. `recoveredOp`: where its log
- * ended when the daemon started. `synced`: its disks have been in sync at some time since then.
+ * Returns the disk note (which member served last, and the state of the local disks) that `self` must store
+ * after it has received a peer's report. `recoveredOp`: where its log ended when the daemon started.
+ * `synced`: its disks have been in sync at some time since then.
  */
 export function learnNote(
   note: DiskNote,
@@ -71,7 +75,7 @@ export function learnNote(
 
 /**
  * Decides whose disks boot, as seen by `self`, the primary of `view`. Only reports from that view count,
- * because a member's note may have changed before it joined the view.
+ * because a member's record of who served last may have changed before it joined the view.
  *
  * `firstHost` is the member on which the VM's first guest arrives from outside Falcon. Until the VM has
  * served, only that member may start it: whatever the disks hold, the VM may still be running elsewhere.
@@ -112,7 +116,7 @@ export function diskOrigin(
 
 /**
  * Returns the least impaired bootable member whose disks are proven to be current, preferring `self` among
- * equals. `last` is the newest note.
+ * equals. `last` is the report with the newest record of which member served last.
  */
 function bestBootable(
   self: NodeId,
@@ -122,7 +126,8 @@ function bestBootable(
 ): NodeId | null {
   const isProven = (node: NodeId): boolean => {
     const report = reports.get(node);
-    // A member can know that it is `behind` only if it has the newest note.
+    // A member can know that its storage was rolled back (`behind`) only if it has the newest record of how
+    // far the VM has served.
     return report?.disks === 'whole' && report.levelAt > 0 && !report.behind && !isNewer(last, report);
   };
   const impairment = (node: NodeId): number => impairmentOf(reports.get(node)!);
@@ -133,8 +138,8 @@ function bestBootable(
 }
 
 /**
- * Whether a bootable member boots in place of the server. `server` is the server's report, or undefined if it
- * has not reported in this view.
+ * Whether a bootable member boots in place of the member that served last. `server` is the latter's report,
+ * or undefined if it has not reported in this view.
  */
 function replacesServer(
   server: GuestReport | undefined,
@@ -144,7 +149,7 @@ function replacesServer(
 ): boolean {
   if (server === undefined) return overdue;
   if (server.disks === 'whole') return impairmentOf(candidate) < impairmentOf(server);
-  // If the server's image was replaced while the VM was off, an operator may want to boot that image.
+  // If the image that served last was replaced while the VM was off, an operator may want to boot it.
   return !(server.disks === 'outdated' && bootable.halted);
 }
 

@@ -9,14 +9,14 @@ import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { StampRun } from '../wire/disk-history.js';
 
-/** A write of more extents than this within one cell stamps the entire cell. */
+/** A write of more extents than this within one cell sets the generation of the entire cell. */
 const exactRunMax = 64;
 
 export class ExtentStamps {
   readonly length: number;
   private readonly cellExtents: number;
   private readonly cells: Float64Array;
-  /** The exact stamps, by extent. An extent's effective stamp is the newer of this one and its cell's. */
+  /** Generation numbers of single extents. The newer of an extent's own number and its cell's applies. */
   private readonly exact = new Map<number, number>();
 
   constructor(length: number) {
@@ -25,7 +25,7 @@ export class ExtentStamps {
     this.cells = new Float64Array(Math.ceil(length / this.cellExtents));
   }
 
-  /** Stamps `count` extents from `first` on. An extent that has a newer stamp keeps it. */
+  /** Sets the generation of `count` extents from `first` on. An extent that has a newer one keeps it. */
   fill(first: number, count: number, stamp: number): void {
     const end = first + count;
     assert(first >= 0 && end <= this.length, 'stamps are of extents of the disks');

@@ -14,12 +14,12 @@ import { bounds } from '../lib/bounds.js';
 import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import { ExtentStamps } from './extent-stamps.js';
 
-/** The stamp of extents that were written since the last generation. */
+/** The placeholder generation number of extents that were written since the last checkpoint. */
 export const unnumbered = Number.MAX_SAFE_INTEGER;
-/** The stamp of extents that were written since the last generation, but before a call of `mark`. */
+/** The placeholder generation of extents written since the last checkpoint, but before a call of `mark`. */
 const marked = unnumbered - 1;
 
-/** The newest generation in both lineages; 0: there is none. */
+/** The newest disk generation (checkpoint number) that both histories contain; 0: there is none. */
 export function commonGeneration(ours: readonly Branch[], theirs: readonly Branch[]): number {
   let newest = 0;
   for (const [id, first, last] of ours) {
@@ -32,7 +32,7 @@ export function commonGeneration(ours: readonly Branch[], theirs: readonly Branc
 
 export class DiskGenerations {
   private branches: readonly Branch[] = [];
-  /** The branch that this process has forked, and may extend. */
+  /** The branch of the disks' history that this process has forked, and may extend. */
   private ownBranch: number | null = null;
   /**
    * The size of each disk in MiB. Only `grow` changes it. Extents are numbered consecutively across all
@@ -64,7 +64,10 @@ export class DiskGenerations {
     }
   }
 
-  /** Discards the lineage, because the disks have changed in unknown places. */
+  /**
+   * Discards the lineage (the list of past disk generations), because the disks have changed in unknown
+   * places.
+   */
   forget(): void {
     this.branches = [];
     this.ownBranch = null;
@@ -84,7 +87,7 @@ export class DiskGenerations {
     this.clamp(generation);
   }
 
-  /** Like `advance`, but only if the disks have a lineage. Returns false if they have none. */
+  /** Makes the disks' contents a new generation, unless they have no earlier one. Returns whether it did. */
   extend(newId: () => number): boolean {
     if (this.branches.length > 0) this.advance(this.ownBranch ?? newId());
     return this.branches.length > 0;
@@ -92,7 +95,7 @@ export class DiskGenerations {
 
   /**
    * On a passive backup: remembers which extents have been written so far, because the primary may make a
-   * generation of this state. If it does, `name` follows.
+   * generation of this state. If it does, `assignGeneration` follows.
    */
   mark(): void {
     this.clamp(marked);
@@ -115,7 +118,9 @@ export class DiskGenerations {
     return this.stamps.runsAfter(generation).map(([first, count]) => [first, count]);
   }
 
-  /** Returns some of the extents of one disk that have its newest stamp, numbered from that disk's start. */
+  /**
+   * Returns some of the extents of one disk that were written most recently, numbered from that disk's start.
+   */
   lastWritten(disk: number): number[] {
     const first = sum(this.sizes.slice(0, disk));
     const extents = this.stamps.newestOf(first, this.sizes[disk]!, bounds.deviceExtentsListed);

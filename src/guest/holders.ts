@@ -2,9 +2,10 @@
  * Tracks which members may still have a guest. A new boot stops all existing guests, so it needs proof that
  * there are none: a member that is merely unreachable may have the last one.
  *
- * Only log entries create guests: a `vm-boot` starts them, and a `vm-sync` gives one to its target. So a
- * member that had no guest after it had processed all entries up to some op has none until a later entry
- * gives it one, whatever happens to its connection or its process.
+ * Only log entries create guests: a `vm-boot` entry starts them, and a `vm-sync` entry, which fixes the
+ * checkpoint of a resync, gives one to its target. So a member that had no guest after it had processed all
+ * entries up to some op has none until a later entry gives it one, whatever happens to its connection or its
+ * process.
  *
  * A daemon does not replay the entries that it finds in its log at its start. It must assume that they have
  * given a guest to any member.
@@ -18,7 +19,8 @@ import { bootModes } from './boot-policy.js';
 import type { LoggedEntry } from './bootable-set.js';
 
 /**
- * A `vm-sync` entry names its session and its target (`VmSyncPayload` in native/plane/transfer/transfer.h).
+ * The size of a `vm-sync` log entry, which fixes the checkpoint of a resync and names its session and target
+ * (`VmSyncPayload` in native/plane/transfer/transfer.h).
  */
 const vmSyncBytes = 16;
 const vmSyncTargetAt = 9;
@@ -36,7 +38,7 @@ export class Holders {
    * This process has not seen the entries up to this op: they were in the log at its start, or were skipped.
    */
   private unseenOp: Op;
-  /** The last of the unseen entries that is known to be in the primary's log too. */
+  /** The last entry up to `unseenOp` that is known to be in the primary's log too. */
   private agreedOp: Op = 0;
   private lastSeenOp: Op = 0;
 
@@ -46,8 +48,9 @@ export class Holders {
   }
 
   /**
-   * Returns the op as of which this replica's report about its own guest holds. Unseen entries count only if
-   * they are committed: others may be replaced, and their replacements will be passed to `told`.
+   * Returns the op as of which this replica's report about its own guest holds. Entries from before this
+   * process's start count only if they are committed: others may be replaced, and their replacements will be
+   * passed to `onEntry`.
    */
   asOf(commitOp: Op): Op {
     return Math.max(this.lastSeenOp, Math.min(this.agreedOp, commitOp));
@@ -55,7 +58,8 @@ export class Holders {
 
   /**
    * Called when this replica starts to follow a primary. Its log is truncated after `agreeOp` or, if
-   * `restarted`, is emptied and restarts there. `told` will see the entries after `agreeOp`, and none before.
+   * `restarted`, is emptied and restarts there. `onEntry` will see the entries after `agreeOp`, and none
+   * before.
    */
   follows(agreeOp: Op, restarted: boolean): void {
     this.unseenOp = restarted ? agreeOp : Math.min(this.unseenOp, agreeOp);

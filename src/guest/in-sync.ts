@@ -3,15 +3,16 @@
  * state. Log entries change it, and each is committed before any output relies on it. A member outside the
  * set does not serve, unless an operator chooses it.
  *
- * Between a boot and the first in-sync entry no output has been released, so every guest counts as in sync.
+ * Between a boot and the first such entry no output has been released, so every guest counts as in sync.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
 /**
- * The payload of an in-sync entry. `members` is encoded as a bit mask. `count` is a sequence number by which
- * the proposer recognises its own entries, or one of the special values below.
+ * The payload of an in-sync entry: a log entry that records the in-sync set. `members` is encoded as a bit
+ * mask. `count` is a sequence number by which the proposer recognises its own entries, or one of the special
+ * values below.
  */
 export interface InSyncEntry {
   readonly members: readonly NodeId[];
@@ -54,21 +55,21 @@ function membersOf(mask: number): NodeId[] {
   return Array.from({ length: 32 }, (_unused, node) => node).filter((node) => (mask >>> node) & 1);
 }
 
-/** The `count` of an entry with which an operator chooses the guest that serves. */
+/** The `count` of a log entry with which an operator chooses the guest that serves. */
 export const countOnOperatorChoice = 2 ** 32 - 1;
 
-/** The `count` of the entry that follows the last sync of the disks, when no guest is running. */
+/** The `count` of the log entry that follows the final disk resync after the guest has shut down. */
 export const countAfterHalt = 0;
 
 /**
- * The `count` of an entry that lets the primary's adopted guest resume. That guest has missed input which the
- * others have executed, so they all become stale.
+ * The `count` of a log entry that lets the primary resume a guest adopted from its previous daemon. That
+ * guest has missed input which the others have executed, so they all become stale.
  */
 export const countOnAdoption = bootableBit - 1;
 
 /**
- * The `count` of an entry that changes no set, and only records that its primary is about to serve. Adoption
- * needs it with `immediate` output, which has no in-sync entries otherwise (adoption.ts).
+ * The `count` of a log entry that changes no set, and only records that its primary is about to serve. With
+ * `immediate` output no other entry shows that a guest left by an earlier daemon is stale (adoption.ts).
  */
 export const countOnClaim = bootableBit - 2;
 
@@ -76,13 +77,14 @@ export type SetMembership = 'in' | 'out' | 'unknown';
 
 export class InSyncSet {
   /**
-   * The last committed set; null: no output has been released since the VM booted, or the set is not known.
+   * The last committed in-sync set; null: no output has been released since the VM booted, or the set is not
+   * known.
    */
   current: (InSyncEntry & { readonly view: View }) | null = null;
   readonly synchronised: boolean;
   /**
-   * Whether `current` is known: this replica has read the log from its beginning, has read an in-sync or
-   * `vm-boot` entry since its start, or has learnt the set from a peer.
+   * Whether `current` is known: this replica has read the log from its beginning, has read an entry for the
+   * in-sync set or a `vm-boot` entry since its start, or has learnt the set from a peer.
    */
   private known: boolean;
   private startOp: Op;
@@ -108,7 +110,7 @@ export class InSyncSet {
     return this.current?.count === countOnOperatorChoice && this.current.members.includes(member);
   }
 
-  /** Applies a committed in-sync entry. */
+  /** Applies a committed log entry that records the in-sync set. */
   onEntry(view: View, payload: Uint8Array): void {
     const entry = decodeInSync(payload);
     if (entry === null) return;
@@ -116,13 +118,13 @@ export class InSyncSet {
     this.known = true;
   }
 
-  /** Whether the entry only repeats the current set, which happens several times a second under load. */
+  /** Whether the log entry only repeats the in-sync set, as happens several times a second under load. */
   isRenewedBy(view: View, payload: Uint8Array): boolean {
     const { current } = this;
     return current?.view === view && maskOf(current.members) === maskOf(decodeInSync(payload)?.members ?? []);
   }
 
-  /** Called when the VM boots, which clears the set. */
+  /** Called when the VM boots, which clears the in-sync set. */
   booted(): void {
     this.current = null;
     this.known = true;
@@ -130,7 +132,7 @@ export class InSyncSet {
 
   /**
    * Called when the log restarts after `op`. This replica has not read the earlier entries, so it has to
-   * learn the set from its peers.
+   * learn the in-sync set from its peers.
    */
   logRestarted(op: Op): void {
     this.startOp = op;
@@ -138,16 +140,14 @@ export class InSyncSet {
     this.known = false;
   }
 
-  /**
-   * The set as encoded in `GuestReport.inSync`, for peers that have restarted since the last in-sync entry.
-   */
+  /** The in-sync set as a bit mask, for peers that have restarted since it was logged; -1: unknown. */
   get reportedMask(): number {
     return !this.known ? -1 : this.current === null ? 0 : maskOf(this.current.members);
   }
 
   /**
-   * Learns the set from a peer's report, if it is not known here. The peer must have read at least as far as
-   * this replica's log reached at its start.
+   * Learns the in-sync set from a peer's report, if it is not known here. The peer must have read at least as
+   * far as this replica's log reached at its start.
    */
   onReport({ inSync, asOf }: GuestReport): void {
     if (this.known || inSync < 0 || asOf < this.startOp) return;

@@ -14,18 +14,18 @@ import { hasMember, maskOf } from './in-sync.js';
 
 export interface LanPeer {
   readonly node: NodeId;
-  /** When the peer's last beacon arrived. */
+  /** When the peer's last beacon (a probe frame on the VM's LAN) arrived. */
   readonly beaconAt: Milliseconds;
   /** A bit mask of the members whose beacons the peer misses; null: it is not reading its taps. */
   readonly misses: number | null;
-  /** The peer's own value of `LanLink.proven`. */
+  /** The peer knows that the LAN has delivered a probe to some member, and so does not filter probes. */
   readonly proven: boolean;
 }
 
 export interface LanFacts {
   /** For how long the taps were read since the last call. */
   readonly listenedMs: Milliseconds;
-  /** Reachable members that send beacons. */
+  /** Reachable members that send beacons (probe frames) on the VM's LAN. */
   readonly peers: readonly LanPeer[];
   /** When a neighbour last replied to an ARP request; 0: none has. */
   readonly answeredAt: Milliseconds;
@@ -35,7 +35,7 @@ export interface LanFacts {
 }
 
 export class LanLink {
-  /** A bit mask of the members whose beacons do not arrive here. */
+  /** A bit mask of the members whose beacons (probe frames on the VM's LAN) do not arrive here. */
   misses = 0;
   suspected = false;
   isDown = false;

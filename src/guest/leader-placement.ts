@@ -33,7 +33,7 @@ export interface Candidate extends HostOffer {
 export interface PlacementFacts {
   readonly view: number;
   readonly own: HostOffer;
-  /** Healthy members that can run the guest, and whose offer is fresh. */
+  /** Healthy members that can run the guest, and have recently reported their priority and load. */
   readonly candidates: readonly Candidate[];
   /** The VM serves with full protection, and no planned work is under way. */
   readonly calm: boolean;

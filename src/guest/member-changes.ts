@@ -13,7 +13,7 @@ export interface Transition {
   readonly caughtUp: readonly NodeId[];
 }
 
-/** Lowers the verdict's `tolerated` to what holds under every membership of the change. */
+/** Lowers the number of tolerated failures to what holds under every membership of the change. */
 export function verdictDuringChange(
   verdict: Verdict<NodeId>,
   self: NodeId,

@@ -1,7 +1,7 @@
 /**
- * Computes the verdict (verdict.ts). The VM tolerates n failures if, after any n hosts have died, a majority
- * can still vote and one in-sync guest is left. So n is the smaller of the spare votes and the spare in-sync
- * guests. Members that have a fault do not count.
+ * Computes the protection verdict (verdict.ts). The VM tolerates n failures if, after any n hosts have died,
+ * a majority can still vote and one in-sync guest is left. So n is the smaller of the spare votes and the
+ * spare in-sync guests. Members that have a fault do not count.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -73,7 +73,9 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   return { serving: outage === null, tolerated, designed, outage, members };
 }
 
-/** Returns why no client gets a response although the guest runs and its gate is open; null: clients do. */
+/**
+ * Returns why no client gets a response although the guest runs and its output is enabled; null: clients do.
+ */
 function whyUnreachable({ disconnected, outputBlocked }: ProtectionFacts): Verdict<NodeId>['outage'] {
   if (disconnected === true) return 'disconnected';
   return outputBlocked === true ? 'blocked' : null;

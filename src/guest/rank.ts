@@ -1,6 +1,6 @@
 /**
- * Ranks a member's guest by its eligibility for failover. Elections, boots, the guard and the verdict all use
- * this one ranking.
+ * Ranks a member's guest by its eligibility for failover. Elections, boots, health monitoring and the
+ * protection verdict all use this one ranking.
  */
 import type { NodeId } from '../consensus/types.js';
 import { faultsOf, impairmentOf, impairments } from '../health/faults.js';
@@ -51,18 +51,19 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
   const unproven = mayHoldSince > 0 ? 'unknown' : 'none';
   if (report === null || apart) return unproven;
   const { phase, conditions, bootOp, syncOp, asOf } = report;
-  // A resync onto a hung volume may never finish, so a blocked member outside the set is not `pending`.
+  // A resync onto a hung volume may never finish, so a blocked member outside the in-sync set is not
+  // `pending`.
   if (phase === 'receiving' || phase === 'applying')
     return set === 'out' && impairmentOf(report) === impairments.blocked ? unproven : 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
-  // An adopted guest qualifies even while the in-sync set is unknown: if its member becomes primary, it reads
-  // the entire log, and drops the guest if it is stale.
+  // A guest adopted from the previous daemon qualifies even while the in-sync set is unknown: if its member
+  // becomes primary, it reads the entire log, and drops the guest if it is stale.
   if (phase === 'adopted') return set === 'out' ? unproven : 'last-resort';
   if (set === 'in' && !conditions.includes('stale'))
     return impairmentOf({ faults: faultsOf(report) }) > impairments.none ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';
-  // If the report is older than the member's last `vm-sync`, its guest may no longer be stale.
+  // If the report predates the log entry of the member's last resync, its guest may no longer be stale.
   return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';
 }
 

@@ -1,6 +1,6 @@
 /**
  * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, its
- * shape, and the schedule of `falcon backup`.
+ * virtual hardware (shape), and the schedule of `falcon backup`.
  *
  * Only log entries change the record. The log is truncated, and is not replayed at a start, so members also
  * store the record and send it to each other. Every part of it is monotonic, so records can be merged in any
@@ -18,7 +18,7 @@ import { desiredStates, haltCauses } from './verdict.js';
 import type { DesiredState, HaltCause } from './verdict.js';
 
 export interface PowerOrder {
-  /** Of two orders, the one from the later view wins, and within a view the one with the higher `count`. */
+  /** Of two power orders, the later view wins, and within a view the higher `count`. */
   readonly view: View;
   readonly count: number;
   readonly desired: DesiredState;
@@ -40,7 +40,7 @@ export interface DiskSize {
   readonly sizeMiB: number;
 }
 
-/** For anything that the record does not contain, the configuration applies. */
+/** For anything that this replicated record does not contain, the configuration applies. */
 export interface ClusterRecord {
   readonly power: PowerOrder;
   readonly hosts: readonly MemberHost[];
@@ -50,7 +50,7 @@ export interface ClusterRecord {
   readonly backupRun?: ArchiveRun;
 }
 
-/** A log entry that carries a record to merge. If it has `halt`, it also stops every guest. */
+/** A log entry that carries changes to the cluster record. If it has `halt`, it also stops every guest. */
 export interface RecordEntry extends ClusterRecord {
   readonly halt?: HaltCause;
 }
@@ -69,7 +69,7 @@ export function desiredIn({ power }: ClusterRecord, view: View): DesiredState {
   return power.desired === 'down' && power.view !== view ? 'running' : power.desired;
 }
 
-/** Returns `known` itself if `other` adds nothing to it. */
+/** Merges two cluster records. Returns `known` itself if `other` adds nothing to it. */
 export function mergeRecords(known: ClusterRecord, other: ClusterRecord): ClusterRecord {
   const power = later(known.power, other.power)!;
   const hosts = other.hosts.filter(

@@ -7,7 +7,8 @@ import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 
 /**
- * Of two such values, the one from the later view wins, and within a view the one with the higher `count`.
+ * The version of a replicated setting. The one from the later view wins, and within a view the one with the
+ * higher `count`.
  */
 interface Ordered {
   readonly view: View;
@@ -52,8 +53,8 @@ export interface ScheduleOrder extends Ordered {
 }
 
 /**
- * An incremental backup point may build only on a point with the same origin. See
- * src/daemon/archive/chains.ts.
+ * Identifies the disks that `falcon backup` read. An incremental backup may build only on an earlier one with
+ * the same origin (src/daemon/archive/chains.ts).
  */
 export interface DiskOrigin {
   readonly diskDamageAt?: number | undefined;
@@ -69,11 +70,14 @@ export function diskOrigin(order: ScheduleOrder | undefined, node: string): Disk
 export interface ArchiveFindings {
   /** Problems that did not fail the backup, such as failed pruning. */
   readonly warnings: readonly string[];
-  /** Why the point is only crash-consistent despite a guest agent. */
+  /** Why the stored backup is only crash-consistent despite a guest agent. */
   readonly crashReason: string | null;
-  /** How many points cannot be restored. */
+  /** How many stored backups cannot be restored. */
   readonly damaged: number;
-  /** The time of the least recent verification among the other points, in ISO 8601; null: it is not known. */
+  /**
+   * The time of the least recent verification among the other stored backups, in ISO 8601; null: it is not
+   * known.
+   */
   readonly verifiedAt: string | null;
 }
 
@@ -82,7 +86,7 @@ export interface ArchiveRun extends Ordered {
   readonly startedAt: number;
   readonly endedAt: number;
   readonly ok: boolean;
-  /** What the run has stored, or why it has failed. */
+  /** What the run of `falcon backup` has stored, or why it has failed. */
   readonly detail: string;
   /** When the last successful run began; 0: none has succeeded. */
   readonly succeededAt: number;

@@ -12,22 +12,22 @@ import type { View } from '../wire/viewstamp.js';
 export interface Shape {
   /** Equal for members whose guests have the same devices. */
   readonly id: string;
-  /** The encoded shape, which this module does not interpret. See src/api/directory/vm-shape.ts. */
+  /** The VM's encoded hardware (src/api/directory/vm-shape.ts), which this module does not interpret. */
   readonly spec: string;
 }
 
 export interface ShapeOrder {
-  /** Of two orders, the one from the later view wins, and within a view the one with the higher `count`. */
+  /** Of two hardware changes, the later view wins, and within a view the higher `count`. */
   readonly view: View;
   readonly count: number;
   readonly current: Shape;
-  /** The shape that takes effect at the next cold boot; null: no change is pending. */
+  /** The virtual hardware that takes effect at the next cold boot; null: no change is pending. */
   readonly next: Shape | null;
-  /** Ids of the shapes that `current` has replaced, the newest first. */
+  /** Ids of the hardware configurations that `current` has replaced, the newest first. */
   readonly earlier: readonly string[];
 }
 
-/** Sent in the handshake by a member that runs with the shape `order.current`. */
+/** Sent in the handshake by a member that runs with the virtual hardware `order.current`. */
 export interface ShapeOffer {
   readonly order: ShapeOrder;
   readonly view: View;
@@ -43,8 +43,8 @@ export function isLaterOrder(one: ShapeOrder | undefined, than: ShapeOrder | und
 }
 
 /**
- * Returns the shape that the next cold boot changes to, if any. Editing the configuration while the cluster
- * is down cancels a pending change.
+ * Returns the virtual hardware that the next cold boot changes to, if any. Editing the configuration while
+ * the cluster is down cancels a pending change.
  */
 export function pendingShape(order: ShapeOrder | undefined, ownId: string): Shape | null {
   return order?.current.id === ownId ? order.next : null;
@@ -59,17 +59,19 @@ export function orderOf(before: ShapeOrder | undefined, current: Shape, next: Sh
   };
 }
 
-/** Returns the order that a primary must commit before it may boot the VM, or null if there is none. */
+/**
+ * Returns the hardware change that a primary must commit before it may boot the VM, or null if there is none.
+ */
 export function orderBeforeBoot(order: ShapeOrder | undefined, own: Shape): OrderBody | null {
   if (order === undefined) return null;
-  // The configuration of a majority was changed to this shape while the cluster was down.
+  // The configuration of a majority was changed to this hardware while the cluster was down.
   if (order.current.id !== own.id) return orderOf(order, own, null);
   return order.next === null ? null : orderOf(order, order.next, null);
 }
 
 /**
- * Whether a member must restart with the shape `learned.current`. A member whose configuration was edited
- * since keeps the edit.
+ * Whether a member must restart with the virtual hardware `learned.current`. A member whose configuration was
+ * edited since keeps the edit.
  */
 export function followsOrder(known: ShapeOrder | undefined, learned: ShapeOrder, ownId: string): boolean {
   if (!isLaterOrder(learned, known) || learned.current.id === ownId) return false;
@@ -84,7 +86,7 @@ export interface OfferFacts {
 }
 
 /**
- * Decides what to do about a peer that offers another shape.
+ * Decides what to do about a peer that connects with other virtual hardware.
  *
  * `adopt`: this member has missed a change. `supersede`: the change reached only a minority, and the VM has
  * continued without it in a later view. A running VM is never stopped for such a change.

@@ -6,7 +6,7 @@ import { assert } from '../lib/assert.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 
-/** For each condition of the guest, the time at which it expires. */
+/** The status flags set on a guest, such as `stale` or `passive`, each with the time at which it expires. */
 export type Conditions = ReadonlyMap<GuestCondition, Milliseconds>;
 
 export interface Running {
@@ -74,9 +74,7 @@ export type GuestState =
   | Quarantined
   | Adopted;
 
-/**
- * The allowed transitions. Every phase leads to `booting`, because a `vm-boot` entry can arrive at any time.
- */
+/** The allowed transitions. Any phase leads to `booting`: a `vm-boot` log entry can arrive at any time. */
 const transitions: Readonly<Record<GuestPhase, readonly GuestPhase[]>> = {
   absent: ['booting', 'receiving', 'adopted'],
   booting: ['booting', 'absent', 'running', 'halted'],

@@ -1,5 +1,6 @@
 /**
- * The primary's decision about where the VM continues. Falcon never reverts to an older state on its own:
+ * Succession: the primary's decision about where the VM continues. Falcon never reverts to an older state on
+ * its own:
  *
  *   1. A guest of the in-sync set serves. src/health decides which one.
  *   2. While an unreachable member may have such a guest, the VM waits for that member.

@@ -18,22 +18,25 @@ export interface GuestOptions {
 
 export type GuestEvent =
   // ---- from the log
-  /** A `vm-boot` entry. `here`: this replica boots a guest. Otherwise it gets one by an initial sync. */
+  /** A `vm-boot` log entry. `here`: this replica boots a guest. Otherwise it gets one by an initial sync. */
   | { readonly type: 'vm-boot'; readonly op: Op; readonly here: boolean }
   /** The VM has halted: no guest outlives this entry. */
   | { readonly type: 'vm-halt'; readonly op: Op }
-  /** An in-sync entry. `chosen`: with this entry an operator has chosen the local guest to serve. */
+  /**
+   * A log entry has recorded the in-sync set. `chosen`: with it an operator has chosen the local guest to
+   * serve.
+   */
   | { readonly type: 'set-changed'; readonly chosen: boolean }
-  /** Any in-sync entry, even one that changes no set: the primary of `view` may serve from here on. */
+  /** Any log entry for the in-sync set, changed or not: the primary of `view` may serve from here on. */
   | { readonly type: 'served'; readonly view: View }
   /**
-   * The entry after which the primary of `view` resumes its adopted guest. `own`: this replica is that
-   * primary.
+   * The log entry after which the primary of `view` resumes a guest adopted from its previous daemon. `own`:
+   * this replica is that primary.
    */
   | { readonly type: 'adoption'; readonly op: Op; readonly view: View; readonly own: boolean }
   /** This replica is the primary of `view`, and its guest has the VM's current state. */
   | { readonly type: 'leads'; readonly view: View }
-  /** The cluster admits input for the guests of the `vm-boot` entry at `bootOp`. */
+  /** The cluster admits input for the guests of the `vm-boot` log entry at `bootOp`. */
   | { readonly type: 'admitted'; readonly bootOp: Op }
   | { readonly type: 'gate-opened' }
   // ---- from the hypervisor
@@ -50,14 +53,14 @@ export type GuestEvent =
   | { readonly type: 'overwritten' }
   | { readonly type: 'checkpoint-arrived' }
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
-  /** The passive guest holds an epoch of a new primary, whose view began at `op`. */
+  /** The passive guest holds a streamed checkpoint of a new primary, whose view began at `op`. */
   | { readonly type: 'continued'; readonly op: Op }
   /** The passive guest has become active, and runs from its checkpoint at `op`. */
   | { readonly type: 'activated'; readonly op: Op }
   /** The guest is no longer usable, and is stopped. A quarantined guest is kept. */
   | { readonly type: 'dropped' }
-  // ---- from the guard and from operators
-  /** Sets a condition until the time `until`. A time that has already passed clears the condition. */
+  // ---- from health monitoring and from operators
+  /** Sets a status flag of the guest, such as `stale`, until `until`. A time in the past clears it. */
   | { readonly type: 'condition'; readonly condition: GuestCondition; readonly until: Milliseconds }
   | { readonly type: 'quarantine'; readonly reason: string; readonly fault: Quarantined['fault'] }
   | { readonly type: 'dumped' }
@@ -70,20 +73,23 @@ export type GuestEffect =
    * must be dumped first.
    */
   | { readonly type: 'start'; readonly bootOp: Op; readonly evidence: string | null }
-  /** Attaches to the guest that was found. The event `ready` follows, and the guest stays paused. */
+  /**
+   * Attaches to the guest that the previous daemon left. The event `ready` follows, and the guest stays
+   * paused.
+   */
   | { readonly type: 'adopt'; readonly bootOp: Op }
-  /** Resumes the adopted guest. It executes the entries after `op`. */
+  /** Resumes the guest adopted from the previous daemon. It executes the entries after `op`. */
   | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
   /**
-   * Stores the mark that the next daemon would find with the guest (adoption.ts). The mark must be stored
-   * before any later effect is carried out.
+   * Stores or removes the mark that tells the next daemon that the guest has the VM's state (adoption.ts).
+   * The mark must be stored before any later effect is carried out.
    */
   | { readonly type: 'mark'; readonly mark: GuestMark | null }
   | { readonly type: 'stop' }
   | { readonly type: 'freeze' }
   /**
    * Sets whether the data plane delivers entries to a guest. The data plane ignores this if it has seen a
-   * `vm-boot` after `bootOp`.
+   * `vm-boot` log entry after `bootOp`.
    */
   | { readonly type: 'deliver'; readonly mode: 'none' | 'running'; readonly bootOp: Op }
   | { readonly type: 'admit'; readonly admit: boolean }

@@ -28,7 +28,7 @@ export class UnloggedInput {
 
   /**
    * Called when the guest loads a checkpoint from the primary of `sourceView`. `setView` is the view of the
-   * last in-sync entry before that checkpoint.
+   * last in-sync set that the log recorded before that checkpoint.
    */
   loads(sourceView: View, setView: View | null): void {
     this.cause = setView === sourceView ? null : { sourceView };
@@ -39,7 +39,7 @@ export class UnloggedInput {
     this.cause = 'bypass';
   }
 
-  /** Called when an in-sync entry of `view` is committed. `own`: this replica proposed it. */
+  /** Called when a log entry of `view` for the in-sync set is committed. `own`: this replica proposed it. */
   setCommitted(view: View, own: boolean): void {
     if (own || (typeof this.cause === 'object' && this.cause?.sourceView === view)) this.cause = null;
   }

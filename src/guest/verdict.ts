@@ -79,11 +79,11 @@ export interface Verdict<Name> {
   readonly serving: boolean;
   /** Any this many hosts may die now without the loss of an acknowledged write or an open connection. */
   readonly tolerated: number;
-  /** What `tolerated` is when all members are healthy. */
+  /** The number of host failures that the VM tolerates when all members are healthy. */
   readonly designed: number;
   /** Set while `tolerated` is reduced because not all reachable members have stored a membership change. */
   readonly membershipChanging?: true;
-  /** Why the VM does not serve; null: it serves. */
+  /** Why clients get no responses; null: it serves. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];

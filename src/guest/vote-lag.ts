@@ -10,7 +10,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { Op } from '../wire/viewstamp.js';
 
-/** The samples are thinned out when there are this many. */
+/** The samples of when each op was stored are thinned out when there are this many. */
 const samplesMax = 256;
 
 export interface Voter {
