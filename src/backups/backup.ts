@@ -9,7 +9,7 @@ import type { Op } from '../wire/viewstamp.js';
 
 /** The checkpoint that the backup's guest loaded in its last resync. */
 export interface Loaded {
-  /** The op of the resync's `vm-sync` entry. */
+  /** The op of the `vm-sync` log entry at which the primary's guest paused for this checkpoint. */
   readonly since: Op;
   /** The number of the last output frame that the checkpoint covers. */
   readonly covered: number;
@@ -70,7 +70,7 @@ type State = Backup['state'];
 export const transitions = {
   /** A new primary relies on a member of the in-sync set that the previous primary committed. */
   inherit: { out: ['in-sync'] },
-  /** A passive backup holds the epoch from which a new primary resumed, and follows that primary's stream. */
+  /** A passive backup holds the checkpoint from which a new primary resumed, and follows its stream. */
   resume: { out: ['returning'] },
   capture: {
     out: ['joining'],

@@ -67,7 +67,7 @@ export function catchesUp(peer: NodeId, backup: Backup, { progress }: BackupsFac
 }
 
 export interface Evidence {
-  /** The data plane has applied the newest rule, so its progress figures refer to that rule. */
+  /** The data plane has applied the newest output commit rule, so its progress figures refer to that rule. */
   readonly current: boolean;
   readonly reachableAt: Milliseconds;
   /** Enough other backups are in sync to do without this one. */
@@ -104,7 +104,7 @@ export function whyLagging(
   return report.upToDate && report.syncOp === since ? null : 'it has another guest, or none';
 }
 
-/** The reachable backups that have a running guest, except those that the plan spares for other work. */
+/** The reachable backups that have a running guest, except those that are left to other work. */
 export function candidatesOf({ peers, plan }: BackupsFacts): NodeId[] {
   return peers
     .filter(({ node, reachable, running }) => reachable && running && !plan.spared.includes(node))

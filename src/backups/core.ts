@@ -2,8 +2,8 @@
  * The pure core with which a primary manages its backups. It decides which backups are in the in-sync set,
  * which ones output waits for, and which ones need a resync.
  *
- * backup.ts has the states of one backup, commit.ts the output commit rule, and set-entries.ts the in-sync
- * entries of the log. session-queue.ts schedules the resyncs.
+ * backup.ts has the states of one backup, commit.ts the output commit rule, and set-entries.ts the log
+ * entries that record the in-sync set. session-queue.ts schedules the resyncs.
  *
  * Invariant: a backup is added to the rule before a set that names it is proposed, and is removed from the
  * rule only after a set without it is committed.
@@ -36,7 +36,7 @@ import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, 
 const out: Backup = { state: 'out' };
 
 export class BackupsCore {
-  /** Called on each transition, so that tests can check the sequence against the model. */
+  /** Called on each state change of a backup, so that tests can check the sequence against the model. */
   trace: (transition: Transition, peer: NodeId, to: Backup) => void = () => undefined;
   private readonly self: NodeId;
   private readonly entries = new SetEntries();
@@ -174,8 +174,8 @@ export class BackupsCore {
   }
 
   /**
-   * Records when each peer was last reachable. If a member of the in-sync set reconnects, the set's entry is
-   * repeated, because that member may have missed it.
+   * Records when each peer was last reachable. If a member of the in-sync set reconnects, the set's log entry
+   * is repeated, because that member may have missed it.
    */
   private noteReachable(tickedAt: Milliseconds, { now, peers, committed }: BackupsFacts): void {
     for (const { node, reachable } of peers) {
@@ -218,7 +218,10 @@ export class BackupsCore {
     this.effects.push({ type: 'lagging', peer, why });
   }
 
-  /** After a failover, picks up the passive backups that follow this primary's stream without a resync. */
+  /**
+   * After a failover, picks up the passive backups that follow this primary's checkpoint stream without a
+   * resync.
+   */
   private resume({ now, peers, sessions, progress: { stream } }: BackupsFacts): void {
     for (const { node } of peers) {
       const isIdle = this.of(node).state === 'out' && !sessions.some(({ peer }) => peer === node);

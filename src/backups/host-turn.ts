@@ -1,6 +1,6 @@
 /**
  * Makes the resyncs of different VMs on one host take turns. `HostTurn` is pure: from what this replica wants
- * to do and the tickets of the other VMs, it computes this replica's ticket.
+ * to do and the tickets (posted requests for a turn) of the other VMs, it computes this replica's ticket.
  *
  * A resync starts when no other ticket is ahead of its own. There are no locks, and every ticket expires. A
  * target gets its host's turn to receive before its source requests a turn to send, and a sender never waits
@@ -24,14 +24,14 @@ function isAhead(other: Ticket, own: Ticket, now: Milliseconds): boolean {
 }
 
 export class HostTurn {
-  /** The ticket that the caller must post on the host's `TurnBoard`. */
+  /** This VM's request for a turn to resync. The caller must post it on the host's `TurnBoard`. */
   ticket: Ticket | null = null;
   granted = false;
   private wanted: Ticket | null = null;
   private unusedSince: Milliseconds = 0;
   /**
-   * After an unused turn or a failed resync, this replica lets all others go first until `until`. The
-   * back-off does not apply while its VM has fewer than `backups` backups in sync.
+   * After an unused turn to resync or a failed resync, this replica lets all other VMs go first until
+   * `until`. The back-off does not apply while its VM has fewer than `backups` backups in sync.
    */
   private backOff = { until: -Infinity, ms: 0, backups: 0 };
 

@@ -20,19 +20,22 @@ export interface BackupPolicyOptions {
   readonly windowMs: Milliseconds;
   /** The hold time that is assumed for passive backups until it has been measured. */
   readonly assumedMs: Milliseconds;
-  /** A trial lets the backups' caches warm up for this many windows, and then measures for as many again. */
+  /** A trial of active backups warms their caches for this many windows, then measures for as many again. */
   readonly trialWindows: number;
-  /** The time with output before a trial starts. It doubles after each failed trial, up to `trialMaxMs`. */
+  /**
+   * The time with output before a trial of active backups starts. It doubles after each failed trial, up to
+   * `trialMaxMs`.
+   */
   readonly trialMinMs: Milliseconds;
   readonly trialMaxMs: Milliseconds;
   /**
-   * No trial starts while the guest writes faster than this, or soon afterwards, because the resync of an
-   * active backup reads everything that was written since its previous resync.
+   * No trial of active backups starts while the guest writes faster than this, or soon afterwards, because
+   * the resync of an active backup reads everything that was written since its previous resync.
    */
   readonly trialWriteMiBPerMs: number;
   /**
-   * No trial starts below this output rate: running a guest on every host would cost more than the few
-   * checkpoints do.
+   * No trial of active backups starts below this output rate: running a guest on every host would cost more
+   * than the few checkpoints do.
    */
   readonly trialFramesPerMs: number;
 }
@@ -62,8 +65,8 @@ export type BackupMode =
   | { readonly mode: 'passive'; readonly reason: CommonReason };
 
 /**
- * The state of the canary. `needed`: protection depends on it, because fewer than f other backups are passive
- * and in sync.
+ * The state of the canary, the first backup to become active in a trial. `needed`: protection depends on it,
+ * because fewer than f other backups are passive and in sync.
  */
 export type CanaryState = 'needed' | 'in-sync' | 'behind' | 'diverged';
 
@@ -89,15 +92,18 @@ export interface CostSample {
  */
 const costly = { windows: 3, of: 5, factor: 1.25, factorInWarmUp: 5 } as const;
 /**
- * A trial fails if the output rate falls below this share of the rate with passive backups. Active backups
- * may take CPU time from the primary.
+ * A trial of active backups fails if the output rate falls below this share of the rate with passive backups.
+ * Active backups may take CPU time from the primary.
  */
 const rateKept = 0.9;
-/** A trial fails if the canary is out of sync for more than this multiple of `trialWindows`. */
+/**
+ * A trial fails if its one active backup (the canary) is out of sync for more than this multiple of
+ * `trialWindows`.
+ */
 const canaryPatience = 4;
 /**
- * Limits on `excessMiB`. No trial starts above `toleratedMiB`. The count is capped at `rememberedMiB`, so
- * that a burst of writes is soon forgotten.
+ * Limits on the guest's recent excess writes (`excessMiB`). No trial of active backups starts above
+ * `toleratedMiB`. The count is capped at `rememberedMiB`, so that a burst of writes is soon forgotten.
  */
 const writes = { toleratedMiB: 16, rememberedMiB: 64 } as const;
 /** The weight of one window in the moving averages for passive backups. */
@@ -107,16 +113,16 @@ export class BackupModePolicy {
   private readonly setting: BackupSetting;
   private readonly options: BackupPolicyOptions;
   private chosen: BackupMode;
-  /** The number of windows with output since the mode was chosen. */
+  /** The number of measurement windows with output since the mode was chosen. */
   private windows = 0;
   /** Output rates in frames per ms: the moving average with passive backups, and the mean during a trial. */
   private passiveRate = 0;
   private trialRate = 0;
-  /** The number of windows in which the canary was out of sync; null: no trial is in its canary stage. */
+  /** The number of windows in which a trial's one active backup was out of sync; null: not in that stage. */
   private canaryBehind: number | null = null;
   private obstacle: BackupObstacle | null = null;
   private window: CostSample | null = null;
-  /** Whether each of the last windows was costly. */
+  /** For each recent measurement window, whether active backups held output for too long. */
   private recent: readonly boolean[] = [];
   /** How much the guest has recently written in excess of `trialWriteMiBPerMs`. */
   private excessMiB = 0;
@@ -140,7 +146,7 @@ export class BackupModePolicy {
     return isPassiveImpossible ? { mode: 'active', reason: this.obstacle! } : this.chosen;
   }
 
-  /** Whether a trial is in its first stage, in which the canary is the only active backup. */
+  /** Whether a trial of active backups is in its first stage, in which only one (the canary) is active. */
   get triesCanary(): boolean {
     return this.canaryBehind !== null && this.obstacle === null;
   }
@@ -205,8 +211,8 @@ export class BackupModePolicy {
 
   private judgeTrial(meanMs: Milliseconds, rate: number): void {
     const { trialWindows } = this.options;
-    // In the canary stage output waits for both kinds of backup, so the hold time is no good measure of
-    // active backups alone.
+    // While only one backup is active, output waits for both kinds of backup, so the hold time is no good
+    // measure of active backups alone.
     const measures = this.windows > trialWindows && !this.triesCanary;
     if (this.isCostly(meanMs, measures ? costly.factor : costly.factorInWarmUp))
       return this.revertToPassive();

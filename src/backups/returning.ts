@@ -13,7 +13,7 @@ import type { BackupsFacts } from './types.js';
 export interface Need {
   /** Too few other backups are in sync, so this one is needed now. */
   readonly urgent: boolean;
-  /** The data plane has applied the newest rule, so its progress figures refer to that rule. */
+  /** The data plane has applied the newest output commit rule, so its progress figures refer to that rule. */
   readonly current: boolean;
 }
 
@@ -63,7 +63,7 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
     : 'defer';
 }
 
-/** Returns the transition that is due for a returning backup, or null if none is. */
+/** Returns the transition that is due for a backup that is catching up, or null if none is. */
 export function stepOfReturning(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
   return (backup.loaded.kind === 'passive' ? stepOfPassive : stepOfActive)(peer, backup, need, facts);
 }

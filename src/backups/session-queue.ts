@@ -1,7 +1,7 @@
 /**
- * Decides which member gets a session next, and on which lane of the data plane. Every session starts through
- * this queue. Sessions of different members run concurrently, so a resync that output waits for never queues
- * behind an initial sync or a verification.
+ * Decides which member gets a session (a resync or verification) next, and in which of the data plane's
+ * session slots (lanes). Every session starts through this queue. Sessions of different members run
+ * concurrently, so a resync that output waits for never queues behind an initial sync or a verification.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -25,8 +25,8 @@ export interface QueueOptions {
 export const lanes = [0, 1, 2] as const;
 
 /**
- * A member has at most one pending request. A new request replaces one of the same or a lower weight. Nothing
- * is lost by that, because every kind of resync delivers a checkpoint.
+ * A member has at most one pending resync request. A new request replaces one of the same or a lower weight.
+ * Nothing is lost by that, because every kind of resync delivers a checkpoint.
  */
 const weights: Readonly<Record<TransferReason, number>> = {
   turn: 0,
@@ -44,8 +44,8 @@ export interface Slot {
 }
 
 /**
- * A request for a verification or a last sync. It waits until no resync uses lane 0 or has the same peer. A
- * verification that still waits at `until` is refused.
+ * A request for a verification, or for the final disk resync after a shutdown. It waits until no resync uses
+ * session slot (lane) 0 or has the same peer. A verification that still waits at `until` is refused.
  */
 export interface FirstLaneRequest {
   readonly kind: 'verify' | 'last-sync';
@@ -58,9 +58,9 @@ export function isBlocked({ peer }: FirstLaneRequest, resyncs: readonly Slot[]):
 }
 
 export interface Pace {
-  /** The time per page that the rounds examined, whether or not the page was sent. */
+  /** The time per page that the pre-copy rounds examined, whether or not the page was sent. */
   readonly pageMs: Milliseconds;
-  /** The time from the `vm-sync` entry to the end of the resync. */
+  /** The time from the guest's pause at the `vm-sync` log entry to the end of the resync. */
   readonly closingMs: Milliseconds;
 }
 
@@ -86,7 +86,8 @@ export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): num
 
 /**
  * Whether a resync of class `reason` may start now. An urgent one always may. Initial syncs run concurrently,
- * but leave one lane free for a checkpoint that output waits for. Other non-urgent resyncs run one at a time.
+ * but leave one session slot free for a checkpoint that output waits for. Other non-urgent resyncs run one at
+ * a time.
  */
 function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean {
   const slow = running.filter((one) => !isUrgent(one.reason));
@@ -99,13 +100,13 @@ function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean
 
 /** What the queue keeps about one member as a target of resyncs. */
 class Target {
-  /** The cause of the pending request; null: there is none. */
+  /** The cause of the pending resync request; null: there is none. */
   cause: Cause | null = null;
   /** Only held output waits for the pending request, so a resync of another member would do as well. */
   forOutput = false;
-  /** The time per page in the member's last large round; 0: there was none. */
+  /** The time per page in the member's last large pre-copy round; 0: there was none. */
   pageMs: Milliseconds = 0;
-  /** The pace of the member's last successful resync, not counting initial syncs. */
+  /** The speed of the member's last successful resync, not counting initial syncs. */
   pace: Pace = { pageMs: 0, closingMs: 0 };
   /** The last resync of this member that output waited for was slow, or a later resync was. */
   wasSlow = false;
@@ -154,14 +155,14 @@ export class SessionQueue {
   }
 
   /**
-   * Returns the requests for lane 0 that will start at the next tick. No resync may take their lane or their
-   * peer.
+   * Returns the verifications and post-shutdown resyncs that will start at the next tick. No other resync may
+   * take their session slot (lane 0) or their peer.
    */
   unblocked(resyncs: readonly Slot[]): FirstLaneRequest[] {
     return this.firstLane.filter((one) => !isBlocked(one, resyncs));
   }
 
-  /** Removes and returns the requests that are to start or be refused now. */
+  /** Removes and returns the verifications and post-shutdown resyncs that start or are refused now. */
   takeFirstLane(now: Milliseconds, resyncs: readonly Slot[]): FirstLaneRequest[] {
     const due = this.firstLane.filter((one) => !isBlocked(one, resyncs) || now >= one.until);
     this.firstLane = this.firstLane.filter((one) => !due.includes(one));
@@ -173,19 +174,19 @@ export class SessionQueue {
     const reason = reasonOf(cause);
     if (reason !== 'turn')
       target.forOutput = cause === 'output' && (target.forOutput || (target.request ?? 'turn') === 'turn');
-    // If the pending request has the same class, it keeps its original cause.
+    // If the pending request has the same scheduling class, it keeps its original cause.
     if (reason !== target.request && weights[reason] >= weights[target.request ?? 'turn'])
       target.cause = cause;
     if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.attempts++;
     if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
   }
 
-  /** Withdraws the member's pending request, if that has the class `reason`. */
+  /** Withdraws the member's pending resync request, if that has the scheduling class `reason`. */
   cancel(peer: NodeId, reason: TransferReason): void {
     if (this.of(peer).request === reason) this.of(peer).cause = null;
   }
 
-  /** Records the time per page of a large round. */
+  /** Records the time per page of a large pre-copy round. */
   measured(peer: NodeId, pageMs: Milliseconds): void {
     const target = this.of(peer);
     target.pageMs = pageMs;
@@ -269,7 +270,7 @@ export class SessionQueue {
     return null;
   }
 
-  /** Records the pace of a successful resync. */
+  /** Records the speed of a successful resync. */
   paced({ peer, reason }: Slot, pace: Pace): void {
     if (reason !== 'fill') this.of(peer).pace = pace;
   }

@@ -1,4 +1,4 @@
-/** Proposes a primary's in-sync entries: one at a time, and each repeatedly until it is committed. */
+/** Proposes the log entries that record the in-sync set: one at a time, each until it is committed. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { maskOf } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
@@ -15,7 +15,7 @@ export class SetEntries {
   private view: View = 0;
   private count = 0;
   private proposed: Proposal | null = null;
-  /** The `count` of a committed entry that has to be repeated (see `renew`). */
+  /** The `count` of a committed log entry that must be repeated, because a member may have missed it. */
   private staleCount = 0;
 
   begin(view: View): void {
@@ -23,12 +23,14 @@ export class SetEntries {
     this.proposed = null;
   }
 
-  /** Returns the set that is proposed and not yet committed, or null if there is none. */
+  /** Returns the in-sync set that is proposed and not yet committed, or null if there is none. */
   pending(committed: CommittedSet | null): readonly NodeId[] | null {
     return this.isLastProposed(committed) ? null : (this.proposed?.entry.members ?? null);
   }
 
-  /** Makes `become` propose the committed set again, because a member may have missed its entry. */
+  /**
+   * Makes `become` propose the committed in-sync set again, because a member may have missed its log entry.
+   */
   renew(committed: CommittedSet | null): void {
     if (committed !== null) this.staleCount = committed.count;
   }

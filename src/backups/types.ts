@@ -47,7 +47,7 @@ export interface PeerFacts {
   readonly upToDate: boolean;
   /** The peer's guest is booting or has halted. No resync begins until that phase ends. */
   readonly booting: boolean;
-  /** The op of the `vm-sync` entry of the peer's last resync; 0: its guest was never resynced. */
+  /** The op of the log entry at which the peer's guest was last resynced; 0: it never was. */
   readonly syncOp: Op;
   /** Protection depends on the peer's guest, so a resync must stage its pages and not write them in place. */
   readonly mustStage: boolean;
@@ -70,7 +70,7 @@ export interface PeerFacts {
    * it.
    */
   readonly queued?: false | 'unless-urgent' | 'unawaited';
-  /** The peer's protocol version supports concurrent sessions, so it can use any lane. */
+  /** The peer's protocol version supports concurrent sessions, so it can use any session slot (lane). */
   readonly anyLane: boolean;
 }
 
@@ -83,7 +83,7 @@ export interface BackupsFacts {
   readonly leads: boolean;
   /** The number of backups that full protection needs: f, of 2f+1 members. */
   readonly wanted: number;
-  /** The last committed in-sync entry; null: there has been none since the VM booted. */
+  /** The last in-sync set committed to the log; null: there has been none since the VM booted. */
   readonly committed: CommittedSet | null;
   /** The local guest may have consumed input that is in no log (src/guest/unlogged-input.ts). */
   readonly unlogged: boolean;
@@ -112,8 +112,8 @@ export interface BackupsFacts {
 }
 
 /**
- * A checkpoint for `peer`: the primary's guest is paused after the `vm-sync` entry at `op`, and its state is
- * about to be sent.
+ * A checkpoint for `peer`: the primary's guest is paused after the `vm-sync` log entry at `op`, and its state
+ * is about to be sent.
  */
 export interface Capture {
   readonly session: SessionId;
@@ -141,8 +141,8 @@ export interface Rule {
 }
 
 /**
- * Effects must be carried out in order: a backup is added to the rule before the in-sync entry that names it
- * is proposed.
+ * Effects must be carried out in order: a backup is added to the output commit rule before an in-sync set
+ * that names it is proposed.
  */
 export type BackupsEffect =
   | ({ readonly type: 'rule'; readonly view: View; readonly number: number } & Rule)
