@@ -4,21 +4,24 @@ export const shownBytes = 64;
 const bytesShownBefore = 16;
 
 export interface Tail {
-  /** The position in the output at which the tail ends. */
+  /** The byte offset in the connection's output at which `bytes` ends. */
   readonly end: number;
   readonly bytes: Uint8Array;
 }
 
 export interface Difference {
-  /** The position of the first difference; null: the retained bytes are equal. */
+  /** The byte offset of the first difference in the output; null: the retained bytes are equal. */
   readonly at: number | null;
-  /** The position at which `expected` and `found` begin. */
+  /** The byte offset in the output at which `expected` and `found` begin. */
   readonly from: number;
   readonly expected: Uint8Array;
   readonly found: Uint8Array;
 }
 
-/** Positions count from the beginning of the output. Only the range that both tails cover is compared. */
+/**
+ * Offsets count from the beginning of the connection's output. Only the range that both tails cover is
+ * compared.
+ */
 export function firstDifference(expected: Tail, found: Tail): Difference {
   const start = Math.max(expected.end - expected.bytes.length, found.end - found.bytes.length);
   const end = Math.min(expected.end, found.end);

@@ -1,10 +1,13 @@
-/** Decides, for one connection in one output check, whose output is correct and who must be resynced. */
+/**
+ * Decides whose output on one TCP connection is correct, and who must be resynced. The basis is an output
+ * check: a log entry with hashes of the primary's output, which each member compares with its own guest's.
+ */
 import type { Member } from './types.js';
 
 export interface Opinions {
-  /** The primary that proposed the check. Its output is what clients have received. */
+  /** The primary that logged its output hashes. Its output is what clients have received. */
   readonly proposer: Member;
-  /** The members whose output matches the proposer's. */
+  /** The members whose output matches that of the primary that logged the hashes. */
   readonly agreed: readonly Member[];
   /** The members whose output differs. Those with equal `hash` agree with each other. */
   readonly diverged: readonly { readonly member: Member; readonly hash: string }[];
@@ -26,7 +29,7 @@ export interface Judgement {
   readonly right: readonly Member[];
 }
 
-/** `self` is the current primary. The check may have been proposed by an earlier one. */
+/** `self` is the current primary. The output hashes may have been logged by an earlier one. */
 export function judge(self: Member, { proposer, agreed, diverged, newcomer }: Opinions): Judgement {
   if (diverged.length === 0) return { heal: [], majority: [], right: [] };
   const withProposer = [...new Set([proposer, ...agreed])];

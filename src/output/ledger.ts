@@ -2,9 +2,11 @@
  * The bookkeeping of output checks, one per replica: the checks, this replica's verdicts on them, the other
  * members' verdicts, and the resulting actions. It is a pure function from events to effects.
  *
- * A check is a log entry, so every replica knows it, whoever leads. Each replica keeps its own verdicts on
- * the most recent checks, and reports them until the primary acknowledges them. After a change of primary it
- * reports them again, so the new primary also gets the verdicts that the old one missed.
+ * A check is a log entry, so every replica knows it, whoever leads. It has one item per TCP connection: a
+ * hash of the primary's output up to a byte offset (`position`). A verdict is the result of comparing one
+ * item with a member's own output. Each replica keeps its own verdicts on the most recent checks, and reports
+ * them until the primary acknowledges them. After a change of primary it reports them again, so the new
+ * primary also gets the verdicts that the old one missed.
  */
 import { bounds } from '../lib/bounds.js';
 import { decodeCheck, hex, verdictNames } from '../wire/output-check.js';
@@ -20,25 +22,25 @@ interface CheckRecord {
   readonly view: number;
   readonly check: OutputCheck;
   /**
-   * For each item, the last bytes of output before its position. Empty unless this replica proposed the
-   * check.
+   * For each connection in this output check, the last bytes of the output that was hashed. Empty unless this
+   * replica proposed the check's log entry.
    */
   readonly tails: readonly Uint8Array[];
-  /** Each member's verdict codes, one per item. This replica's own are included. */
+  /** The results of comparing output hashes: for each member, this one included, one code per connection. */
   readonly verdicts: Map<Member, Uint8Array>;
   readonly diverged: Map<Member, Map<number, DivergedItem>>;
   version: number;
   reportedVersion: number;
   reportedAt: number;
   acknowledgedVersion: number;
-  /** When the first divergence in this check became known; null: there is none, or it has been judged. */
+  /** When a member's output was first found to differ from these hashes; null: never, or already judged. */
   divergedAt: number | null;
 }
 
 export class OutputLedger {
   /** A bounded list of divergences, which keeps the earliest and the most recent ones. */
   readonly divergences: Divergence[] = [];
-  /** Counts of the verdicts that each member has reported to this replica as the primary. */
+  /** Counts of the output comparisons that each member has reported to this primary, by result. */
   readonly members = new Map<Member, MemberCounts>();
   checks = 0;
   /** The local guest's output has differed from what clients received, and it has not been resynced since. */
@@ -86,8 +88,8 @@ export class OutputLedger {
           this.restartReporting(event.now);
         }
         if (event.view !== this.view) {
-          // Resync requests are valid for one view only. A member that still diverges will fail another
-          // check.
+          // Resync requests are valid for one view only. A member that still diverges will fail a later
+          // output comparison.
           this.resyncing.clear();
           this.reportedOwnDivergence = this.handsOver = false;
         }
@@ -108,7 +110,7 @@ export class OutputLedger {
         return;
       case 'healed':
         this.resyncing.delete(event.member);
-        // The member's earlier verdicts were about a guest that it no longer has.
+        // The member's earlier output comparisons were about a guest that it no longer has.
         this.forgetDivergences(event.member);
         this.reportedOwnDivergence = false;
         if (event.member === this.options.self) this.hasDiverged = false;
@@ -128,8 +130,9 @@ export class OutputLedger {
   }
 
   /**
-   * Called when the primary changes. Keeps only this replica's own divergences, and marks its verdicts as
-   * unreported. A new primary thus knows its own, and gets the others' from their repeated reports.
+   * Called when the primary changes. Keeps only this replica's own divergences, and marks the results of its
+   * output comparisons as unreported. A new primary thus knows its own, and gets the others' from their
+   * repeated reports.
    */
   private restartReporting(now: number): void {
     const { self } = this.options;
@@ -142,8 +145,8 @@ export class OutputLedger {
   }
 
   /**
-   * Whether `member` passed a check of an earlier primary that the local guest failed. That member's guest
-   * then has state that clients have seen and the local guest lacks.
+   * Whether the output of `member` matched an earlier primary's where the local guest's did not. That
+   * member's guest then has state that clients have seen and the local guest lacks.
    */
   private hasStateMissingHere(member: Member): boolean {
     const { self } = this.options;
@@ -237,7 +240,7 @@ export class OutputLedger {
     known.set(item.index, item);
     record.diverged.set(member, known);
     record.divergedAt ??= now;
-    // Once a connection has diverged it fails every later check, so only its first divergence is reported.
+    // Once a connection has diverged all its later hashes differ, so only the first difference is reported.
     const of = record.check.items[item.index];
     const before = this.divergences.some(
       (one) => one.member === member && one.client === of?.client && one.clientIss === of.clientIss,
@@ -277,7 +280,8 @@ export class OutputLedger {
   }
 
   /**
-   * Judges a check that has a divergence, once all members have reported or the wait for them has timed out.
+   * Decides whose output is correct after an output check has found a difference, once all members have
+   * reported or the wait for them has timed out.
    */
   private judgeRecord(record: CheckRecord, now: number, out: LedgerEffect[]): void {
     const { self, waitMs, primaryDiverged } = this.options;

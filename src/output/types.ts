@@ -1,5 +1,6 @@
 /**
- * The events and effects of `OutputLedger` (ledger.ts), the core of output checks. Times are milliseconds.
+ * The events and effects of `OutputLedger` (ledger.ts), which compares the guests' output. A check is a log
+ * entry with hashes of the primary's output, one per connection. Times are milliseconds.
  */
 import type { OutputMail } from '../wire/output-mail.js';
 import type { VerdictRecord } from '../wire/output-check.js';
@@ -9,21 +10,22 @@ export type Member = number;
 export interface LedgerOptions {
   readonly self: Member;
   /**
-   * How long the primary waits for the other members' verdicts before it judges a divergence without them.
+   * How long the primary waits for the other members' output comparisons before it judges a divergence
+   * without them.
    */
   readonly waitMs: number;
   readonly primaryDiverged: 'heal-backups' | 'transfer-leadership';
 }
 
 export type LedgerEvent =
-  /** The primary's data plane has prepared a check of its recent output, which must be proposed. */
+  /** The primary's data plane has hashed its recent output. The hashes must be proposed as a log entry. */
   | {
       readonly type: 'due';
       readonly now: number;
       readonly payload: Uint8Array;
       readonly tails: readonly Uint8Array[];
     }
-  /** A check entry is committed. */
+  /** A log entry with hashes of the primary's output is committed. */
   | {
       readonly type: 'check';
       readonly now: number;
@@ -31,7 +33,7 @@ export type LedgerEvent =
       readonly op: number;
       readonly payload: Uint8Array;
     }
-  /** This replica has compared its own guest's output with a check. */
+  /** This replica has compared its own guest's output with the hashes that a primary logged. */
   | { readonly type: 'verdicts'; readonly now: number; readonly records: readonly VerdictRecord[] }
   | { readonly type: 'mail'; readonly now: number; readonly from: Member; readonly mail: OutputMail }
   /** The current view and its primary, as far as this replica knows. */
@@ -59,27 +61,27 @@ export type LedgerEffect =
 export interface Divergence {
   readonly view: number;
   readonly op: number;
-  /** The index of the connection among the check's items. */
+  /** The index of the connection among those whose output hashes the log entry at `op` lists. */
   readonly index: number;
   readonly member: Member;
   readonly client: string;
   /** The client's initial sequence number, which distinguishes connections that use the same ports. */
   readonly clientIss: number;
   readonly port: number;
-  /** The number of bytes of the connection's output that the check covers. */
+  /** The number of bytes of the connection's output that were hashed and compared. */
   readonly position: number;
-  /** The number of bytes that earlier checks had found equal. */
+  /** The number of bytes that earlier comparisons had found equal. */
   readonly agreed: number;
   readonly cause: string;
-  /** The position of the first byte that differs; null: that byte is no longer retained. */
+  /** The offset of the first byte of output that differs; null: that byte is no longer retained. */
   readonly firstDifferent: number | null;
   /**
-   * The bytes around that position in hexadecimal, as the check's proposer produced them (`expected`; null if
-   * they are not retained) and as the member did (`found`).
+   * The bytes around the first difference in hexadecimal, as the primary that logged the hashes produced them
+   * (`expected`; null if they are not retained) and as the member did (`found`).
    */
   readonly expected: string | null;
   readonly found: string;
-  /** The position in the output at which `expected` and `found` begin. */
+  /** The byte offset in the connection's output at which `expected` and `found` begin. */
   readonly from: number;
 }
 
