@@ -13,8 +13,8 @@ export function isEligible(member: Member): boolean {
 }
 
 /**
- * Whether the member has repeated its probes since the primary found its newest fault, at `faultAt`. A member
- * of an earlier release does not report this, and is trusted.
+ * Whether the member has repeated its health probes since the primary found its own newest fault, at
+ * `faultAt`. A member of an earlier release does not report this, and is trusted.
  */
 export function isRechecked({ recheckedFor }: Member, faultAt: number): boolean {
   return recheckedFor === null || recheckedFor === faultAt;
@@ -44,7 +44,10 @@ export function successorFor(cause: Fault, own: Member, among: readonly Member[]
   return best?.node ?? null;
 }
 
-/** Decides for each member whether it may be the primary. The effect `may-lead` describes the values. */
+/**
+ * Decides for each member whether it may be the primary. null: not now, but its log must not be restarted,
+ * because that would stop its guest.
+ */
 export function whoMayLead(cluster: Cluster, faultAt: number): Map<NodeId, boolean | null> {
   const { own, others, leads, vmHalted, bootsOn } = cluster;
   // An impaired primary that is in sync yields only to members that have repeated their probes since it found

@@ -34,7 +34,7 @@ import { HostRules } from './host-rules.js';
 import { StallRules } from './stall-rules.js';
 import type { Cluster, HealthEffect, HealthEvent, HealthOptions, Member, Step } from './types.js';
 
-/** A peer's announcement expires after this many grace periods. */
+/** A peer's announcement of a fault expires after this many grace periods (`graceMs`). */
 const announcementGraces = 4;
 
 export class HealthCore {

@@ -1,6 +1,6 @@
 /**
- * Every fault that a live member can have, and how severe each is. The protocol's fields for phases,
- * conditions and announcements are encodings of these faults.
+ * Every fault that a live member can have, and how severe each is. A member's reported guest phase and status
+ * flags, and its fault announcements, are encodings of these faults.
  */
 import type { GuestCondition, GuestReport, MemberFault } from '../wire/engine-mail.js';
 
@@ -42,8 +42,8 @@ const table = {
   /** The member is a passive backup, and its QEMU refuses to load the checkpoint. */
   CHECKPOINT_UNLOADABLE: impairments.blocked,
   /**
-   * The member's QEMU has not taken the checkpoint that the stream requested, and no other fault explains
-   * why.
+   * The member's QEMU has not taken the checkpoint that the checkpoint stream requested, and no other fault
+   * explains why.
    */
   CHECKPOINT_OVERDUE: impairments.blocked,
   GUEST_UNRESPONSIVE: impairments.blocked,
@@ -76,7 +76,7 @@ export function stallOf({ faults }: Faulty): StoppingFault | undefined {
   return stoppingFaults.find((fault) => faults.includes(fault));
 }
 
-/** The faults that a verdict names. */
+/** The faults that the primary's protection verdict gives as reasons why a member is not ready. */
 export type UnreadyCode = MemberFault | 'PEER_LINK_DOWN' | 'LOG_LAGGING';
 
 export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {

@@ -9,18 +9,21 @@ import { impairmentOf, impairments } from './faults.js';
 import type { Fault } from './faults.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
-/** A failed handover is retried after this many grace periods. */
+/** A failed handover is retried after this many grace periods (`graceMs`). */
 export const retryGraces = 20;
 
 interface Suspicion extends Incident {
   readonly decideAt: Milliseconds;
-  /** The suspicion has been examined, and a final decision was put off until `decideAt`. */
+  /**
+   * The suspected fault of the local guest has been examined, and a final decision was put off until
+   * `decideAt`.
+   */
   readonly postponed?: boolean;
 }
 
 /**
  * What is known about the service in another member's guest. That guest counts as healthy only when enough
- * time has passed since each of these times (see `isProven`).
+ * time has passed since each of these times for the same fault to have shown there.
  */
 interface Evidence {
   eligibleSince: Milliseconds | null;
@@ -29,8 +32,8 @@ interface Evidence {
   /** When the member was last seen with an unanswered request, unless it has `responded`. */
   pendingAt: Milliseconds;
   /**
-   * At some moment since the local suspicion began, the member had answered all requests. So any request that
-   * it has open now is not the one that hangs here.
+   * At some moment since the local guest became suspected, the member had answered all requests. So any
+   * request that it has open now is not the one that hangs here.
    */
   responded: boolean;
 }

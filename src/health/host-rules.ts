@@ -105,8 +105,8 @@ export class HostRules {
   }
 
   /**
-   * Notes an advisory observation. This is rate-limited, so that a noisy device does not displace the VM's
-   * own events from the journal.
+   * Records an observation that shows no new fault in a device that the VM uses. This is rate-limited, so
+   * that a noisy device does not displace the VM's own events from the journal.
    */
   private advise({ now, decide }: Step, incident: Incident): void {
     if (now - this.advisedAt < this.options.forgetMs) return;

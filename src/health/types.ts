@@ -17,7 +17,7 @@ export interface HealthOptions {
   /** At most this many reboots within `restartWindowMs` because the service fails in every guest. */
   readonly restarts: number;
   readonly restartWindowMs: Milliseconds;
-  /** For each stopping fault: how long it must have lasted before the guest may be discarded. */
+  /** For each fault that stops the guest: how long it must last before the guest may be discarded. */
   readonly discardAfterMs: Readonly<Record<StoppingFault, Milliseconds>>;
   /**
    * Another member must have served for this long before a stopped guest is discarded. If that member had the
@@ -49,8 +49,8 @@ export interface Member extends Faulty {
   /** How long an fsync takes on the member, according to its report. */
   readonly fsyncMs: Milliseconds;
   /**
-   * The primary's `faultAt` after which the member last repeated its probes; null: its release does not
-   * report that.
+   * The time of the primary's fault for which the member last repeated its health probes; null: its release
+   * does not report that.
    */
   readonly recheckedFor: number | null;
 }
@@ -127,7 +127,7 @@ export interface Incident {
  */
 export interface Step extends Cluster {
   readonly now: Milliseconds;
-  /** See `HealthCore.faultAt`. */
+  /** When this member found its newest fault that could move leadership; 0: it has no such fault. */
   readonly faultAt: number;
   readonly emit: (effect: HealthEffect) => void;
   readonly decide: (decision: Decision, incident: Incident, reason: string) => void;
