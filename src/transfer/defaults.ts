@@ -6,7 +6,7 @@ import type { TransferOptions } from './types.js';
 export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'): TransferOptions {
   return {
     self,
-    // With `shm` and `verbs`, a write may still arrive after its session is closed. See `Fabric::Conceal`.
+    // With `shm` and `verbs`, a write may still arrive after its session is closed (`Fabric::Conceal`).
     closesAtOnce: fabric === 'tcp',
     offerRetryMs: bounds.transferOfferRetryMs,
     offerWaitMs: bounds.transferOfferWaitMs,

@@ -1,7 +1,7 @@
 /**
- * A last sync brings a backup's disks up to date after the VM has halted. No guest is running, so one round
- * is enough. The target stages the incoming pages, so an abort leaves its disks unchanged. Both sides learn
- * of a lost peer from `poll`, and ignore a broken connection.
+ * A last sync is the final resync after the guest has shut down: it brings a backup's disks up to date. No
+ * guest is running, so one round is enough. The target stages the incoming pages, so an abort leaves its
+ * disks unchanged. Both sides learn of a lost peer from `poll`, and ignore a broken connection.
  *
  *   source: opening -> offering -> copying
  *   target: opening -> filling -> applying

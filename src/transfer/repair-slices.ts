@@ -14,19 +14,19 @@ import type { TransferRecord } from './types.js';
 export class RepairSlices {
   private readonly due = new Map<NodeId, { readonly slice: number; readonly done: TransferRecord | null }>();
 
-  /** Starts a repair in `count` slices. With 0, a single session does all the work. */
+  /** Starts a full comparison of the peer's disks, split over `count` resyncs. With 0, one does it all. */
   begin(peer: NodeId, count: number): void {
     this.due.set(peer, { slice: count, done: null });
   }
 
-  /** Returns the slice that the peer's next session compares; 0: the repair is not sliced. */
+  /** Returns the slice of the disks that the peer's next resync compares; 0: the repair is not sliced. */
   next(peer: NodeId): number {
     return this.due.get(peer)?.slice ?? 0;
   }
 
   /**
-   * Records a completed slice. Returns `record` with the figures of the earlier slices added, and with
-   * `continues` set if slices remain.
+   * Records that one slice of the disks has been repaired. Returns `record` with the figures of the earlier
+   * slices added, and with `continues` set if slices remain.
    */
   finished(record: TransferRecord, slice: number): TransferRecord {
     const due = this.due.get(record.peer);

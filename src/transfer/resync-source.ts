@@ -1,5 +1,6 @@
 /**
- * The source side of a resync, in which the primary makes a member's guest equal to its own.
+ * The source side of a resync, in which the primary makes a member's guest equal to its own. Both guests
+ * pause at a `vm-sync` log entry, which fixes the checkpoint's position in the log.
  *
  *   opening -> offering -> copying (pre-copy rounds, while the guest runs) -> settling (few pages remain)
  *     -> syncing (`vm-sync` is proposed) -> pausing -> final (both guests are paused) -> sending
@@ -52,7 +53,7 @@ export interface ResyncHost extends SourceHost {
    * disks, their resyncs send only the guest's changes, so that neither version is overwritten.
    */
   readonly differing: Set<NodeId>;
-  /** For each member, the position at which the requested comparison of its disks starts. */
+  /** For each member, the disk and page at which the requested comparison of its disks starts. */
   readonly compareFrom: ReadonlyMap<NodeId, number>;
   readonly slices: RepairSlices;
   isOutpaced(peer: NodeId, now: Milliseconds): boolean;
@@ -69,7 +70,7 @@ export interface SourceStatus {
   readonly pages: number;
   readonly sent: number;
   readonly pendingPages: number;
-  /** The progress of the current round, which began at `roundAt`. */
+  /** The progress of the current copy round, which began at `roundAt`. */
   readonly disks: RoundProgress;
   readonly memory: RoundProgress;
   readonly roundAt: Milliseconds;
@@ -95,11 +96,11 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   protected offer: MessageOf<'offer'> | null = null;
   /** When the target last reported that it is still preparing its guest; null: it never has. */
   private preparingAt: Milliseconds | null = null;
-  /** The earliest time at which the `vm-sync` may be proposed. */
+  /** The earliest time to propose the `vm-sync` log entry, which pauses the guest for the final round. */
   private proposeAt: Milliseconds = 0;
   /**
    * Since when this replica has not been a primary that the target follows; null: it is one. Only an initial
-   * sync survives that (see `outlastsElection`).
+   * sync survives that, for up to `failingMs`.
    */
   private notLeadingSince: Milliseconds | null = null;
   private based = false;
@@ -108,9 +109,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
    * generations.
    */
   private generation: number | null = null;
-  /** The slice of a repair that this session compares (repair-slices.ts); 0: none. */
+  /** The slice of the disks that this session compares in full (repair-slices.ts); 0: none. */
   private slice = 0;
-  /** The throttle that this session needs, in percent. The guest gets the highest of all sessions. */
+  /** The vCPU throttle that this session needs, in percent. The guest gets the highest of all sessions. */
   throttle = 0;
   /** How long the most recent round took, without the latency of its round trips. */
   roundMs: Milliseconds = 0;
@@ -118,7 +119,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   rounds = 0;
   /** The total number of pages in all rounds that have begun. */
   begunPages = 0;
-  /** When the delivery of input stopped after the `vm-sync`. */
+  /** When the delivery of input to the guest stopped for the final round. */
   private heldAt: Milliseconds = 0;
   /** How long ago a resync of another backup would have completed (src/backups/lag.ts). */
   lagMs: Milliseconds = 0;
@@ -146,7 +147,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /**
-   * Whether the session may be aborted for a more urgent one. From the `vm-sync` on, finishing is quicker.
+   * Whether the session may be aborted for a more urgent one. Once the final pause is proposed, finishing is
+   * quicker.
    */
   get mayYield(): boolean {
     return ['opening', 'offering', 'copying', 'settling'].includes(this.phase);
@@ -199,13 +201,13 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   tick(): void {
     const peer = this.target;
     if (this.outlastsElection(this.host.facts.canBeSource && peer?.reachable === true)) return;
-    // Any slow request makes the guard suspect the guest for a moment. A session that has not reached its
-    // `vm-sync` waits for the guard's decision. The exception is a short resync of a backup that protection
-    // depends on: it keeps a possible successor paused, so it is postponed.
+    // Any slow request makes health monitoring suspect the guest for a moment. A session that has not
+    // proposed its final pause waits until that is decided. The exception is a short resync of a backup that
+    // protection depends on: it keeps a possible successor paused, so it is postponed.
     const waits = (longWork.includes(this.reason) || peer?.mustStage !== true) && this.mayYield;
     if (!this.host.facts.canBeSource && this.phase !== 'confirming') return this.end(whyNoLongerSource);
     if (this.host.facts.suspected && !waits && this.phase !== 'confirming') return this.postpone();
-    // The target's `syncOp` may be later than this session's: a passive target may already have been
+    // The target may report a later checkpoint than this session's: a passive target may already have been
     // activated from a later checkpoint.
     if (this.phase === 'confirming' && peer?.reachable && peer.upToDate && peer.syncOp >= this.op)
       return this.end(null);
@@ -215,9 +217,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /**
-   * Returns true while an initial sync continues although this replica does not lead its target. Only the
-   * `vm-sync` needs leadership, so the rounds continue for up to `failingMs`, and an election costs no
-   * progress.
+   * Returns true while an initial sync continues although this replica does not lead its target. Only
+   * proposing the `vm-sync` log entry for the final pause needs leadership, so the rounds continue for up to
+   * `failingMs`, and an election costs no progress.
    */
   private outlastsElection(leadsTarget: boolean): boolean {
     const copies = this.reason === 'fill' && (this.phase === 'copying' || this.phase === 'settling');
@@ -349,8 +351,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /**
-   * Extends the deadline on progress. The target does not notice one-sided writes to its memory, so the offer
-   * is repeated as a keep-alive.
+   * Extends the deadline on progress. The target does not notice one-sided writes to its memory, so the
+   * session's offer message is repeated as a keep-alive.
    */
   private onProgress(): void {
     if (this.phase === 'confirming') this.awaitTarget();
@@ -399,9 +401,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /**
-   * Drives the extra rounds of a resync with the cause `checked`. The first round has sent the known changes,
-   * so any disk page that still differs is damaged, unless the guest has written it meanwhile. Such writes
-   * are certain to show in the second collection of dirty pages after the comparison.
+   * Drives the extra rounds of a resync that checks the disks for damage (cause `checked`). The first round
+   * has sent the known changes, so any disk page that still differs is damaged, unless the guest has written
+   * it meanwhile. Such writes are certain to show in the second collection of dirty pages after the
+   * comparison.
    *
    * Returns true if it has started a round or aborted the session, and false if the disks are intact.
    */

@@ -32,7 +32,10 @@ export type TargetStatus = Readonly<
 export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   readonly kind = 'resync';
   readonly offer: MessageOf<'offer'>;
-  /** `based`, `generation` and `epoch` have the same meaning as in the message `accept`. */
+  /**
+   * What this replica shares with the source: a checkpoint (`based`), the newest common disk generation, and
+   * the newest common epoch of the checkpoint stream.
+   */
   based = false;
   generation: number | undefined;
   private epoch: number | undefined;
@@ -59,7 +62,7 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   tick({ primary, sourceless = false }: TargetFacts): void {
     if (this.hasAll) return;
     if (this.phase === 'interrupted') {
-      // This member has the rank `pending` while it waits, which blocks a boot, so the wait is limited.
+      // While this member waits, the primary expects a guest here and boots none, so the wait is limited.
       if (sourceless || this.timeout !== null) this.end('no source continues the initial sync');
       return;
     }
@@ -84,7 +87,8 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
   }
 
   /**
-   * Handles a repeated offer, which shows that the source is alive. It may not have received `accept` yet.
+   * Handles a repeated offer of this resync, which shows that the source is alive. It may not have received
+   * `accept` yet.
    */
   protected override answerOffer(): void {
     if (this.phase === 'preparing' && this.host.setting.reserving?.(this.peer) === true) {

@@ -1,5 +1,6 @@
 /**
- * The state machine that all sessions share: resyncs, verifications and last syncs.
+ * The state machine that all sessions share: resyncs, verifications, and the final disk resyncs after a
+ * shutdown (`last-sync`).
  *
  * The source opens a session, and repeats its offer until the target accepts. Each phase has a deadline.
  * Either side may abort, and then resumes the guest if it has paused it, and notifies the other side. Each
@@ -51,7 +52,7 @@ export abstract class Session<
   readonly peer: NodeId;
   readonly startedAt: Milliseconds;
   phase: Phase | 'opening' | 'pausing' = 'opening';
-  /** The op of the session's `vm-sync` entry; 0: the session has not reached one. */
+  /** The op of the `vm-sync` log entry at which this session pauses the guest; 0: not reached yet. */
   op: Op = 0;
   protected readonly host: Host;
   /** When the session is aborted unless it makes progress. */
@@ -170,7 +171,9 @@ export abstract class SourceSession<
     return why === null;
   }
 
-  /** Sends the offer, unless it was sent within the last `everyMs`. */
+  /**
+   * Sends the message that offers this session to the target, unless it was sent within the last `everyMs`.
+   */
   protected sendOffer(everyMs = this.host.options.offerRetryMs): void {
     if (this.offer === null || this.host.now < this.offeredAt + everyMs) return;
     this.offeredAt = this.host.now;

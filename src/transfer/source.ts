@@ -23,7 +23,10 @@ import type {
 } from './types.js';
 import { VerifySource } from './verify.js';
 
-/** Each kind of session has its own range of a view's session numbers. Last syncs count down. */
+/**
+ * Each kind of session has its own range of a view's session numbers. Those of the final disk resyncs after a
+ * shutdown count down.
+ */
 const firstNumbers = { resync: 1, verify: firstVerification + 1, lastSync: sessionsPerView - 1 };
 
 export class TransferSource implements ResyncHost {
@@ -138,8 +141,8 @@ export class TransferSource implements ResyncHost {
   }
 
   /**
-   * The lanes and peers that are in use. Verifications and last syncs are presented to the queue as resyncs
-   * of the class `checked` on lane 0.
+   * The session slots (lanes) and peers that are in use. Verifications and final disk resyncs after a
+   * shutdown are presented to the queue as resyncs of the class `checked` on lane 0.
    */
   private get slots(): Slot[] {
     const { resyncs } = this;

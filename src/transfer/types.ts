@@ -20,7 +20,7 @@ import type { DeviceComparison } from './device-state.js';
 
 export interface TransferOptions extends QueueOptions {
   readonly self: NodeId;
-  /** The interval at which an offer is repeated. */
+  /** The interval at which a source repeats its offer of a session to the target. */
   readonly offerRetryMs: Milliseconds;
   /** How long a target may take to prepare its guest for a resync. */
   readonly offerWaitMs: Milliseconds;
@@ -35,12 +35,12 @@ export interface TransferOptions extends QueueOptions {
   readonly pauseMaxMs: Milliseconds;
   /** The time allowed between sending the last byte and the target's report that its guest is running. */
   readonly confirmWaitMs: Milliseconds;
-  /** The pre-copy rounds end when at most this many dirty pages remain. See convergence.ts. */
+  /** The pre-copy rounds end when at most this many dirty pages remain. */
   readonly settledPages: number;
   /**
    * The minimum time for which the guest runs between the last collection of dirty pages and the `vm-sync`
-   * that pauses it. The `vm-sync` is proposed at the first tick after that time. There is no such wait if
-   * more than `settledPages` pages remain.
+   * log entry that pauses it. That entry is proposed at the first tick after that time. There is no such wait
+   * if more than `settledPages` pages remain.
    */
   readonly settleMs: Milliseconds;
   /** The time that a round spends on network round trips, however few pages it has. The default is 0. */
@@ -54,7 +54,7 @@ export interface TransferOptions extends QueueOptions {
    * the guest can resume earlier.
    */
   readonly copiedPages: number;
-  /** The size of one slice of a repair. See repair-slices.ts. */
+  /** How much of the disks one resync compares, when `falcon sync --whole` is split over several. */
   readonly sliceMiB: number;
   /**
    * The fabric delivers no write of a source after its session is closed. The next source may therefore
@@ -70,7 +70,9 @@ export interface DiskDamage {
   readonly pages: number;
   /** The first few of those pages, in order. */
   readonly first: readonly { readonly disk: number; readonly page: number }[];
-  /** The position at which the next session continues the comparison; 0: everything was compared. */
+  /**
+   * The encoded disk and page at which the next session continues the comparison; 0: everything was compared.
+   */
   readonly next: number;
 }
 
@@ -94,7 +96,7 @@ export interface Outcome {
   readonly ok: boolean;
   /** Why the session was aborted; empty if it succeeded. */
   readonly why: string;
-  /** The op of the `vm-sync` at which both guests were paused; 0: the session ended before that. */
+  /** The op of the `vm-sync` log entry at which both guests were paused; 0: the session ended before that. */
   readonly op: Op;
   readonly startedAt: Milliseconds;
   readonly durationMs: Milliseconds;
@@ -111,7 +113,7 @@ export interface VerifyFindings extends Omit<VerifyReport, 'devices' | 'targetSt
 
 export interface VerifyRecord extends Outcome {
   readonly reason: 'verify';
-  /** The view of the `vm-sync` entry. */
+  /** The view of the `vm-sync` log entry at which both guests were compared. */
   readonly view: View;
   /** null: the verification was aborted. */
   readonly findings: VerifyFindings | null;
@@ -120,7 +122,7 @@ export interface VerifyRecord extends Outcome {
 export interface TransferRecord extends Outcome, RoundFigures {
   readonly cause: Cause;
   readonly reason: TransferReason;
-  /** Another session follows: this one was postponed, or was one slice of a repair. */
+  /** Another session follows: this one was postponed, or repaired only one slice of the disks. */
   readonly continues?: boolean;
   /** Source and target shared an earlier checkpoint, so only the changes since then were examined. */
   readonly based: boolean;
@@ -142,8 +144,8 @@ export interface RoundProgress {
 }
 
 /**
- * A breakdown of the pause. The final round and the saving of device state run concurrently, and `sendMs`
- * starts when both are done.
+ * A breakdown of the guest's pause in a resync. The final round and the saving of device state run
+ * concurrently, and `sendMs` starts when both are done.
  */
 export interface PauseParts {
   readonly stopMs: Milliseconds;
@@ -160,22 +162,22 @@ export interface SourceSetting {
   readonly machine: (kind: SessionKind) => string;
   readonly ramBytes: () => number;
   /**
-   * Returns the op of the last `vm-sync` at which the local guest and the peer's were equal; 0: there is
-   * none.
+   * Returns the op of the last `vm-sync` log entry at which the local guest and the peer's were equal; 0:
+   * there is none.
    */
   readonly baseOf: (peer: NodeId) => Op;
-  /** Returns an upper bound on the number of pages that have changed since `baseOf(peer)`. */
+  /** Returns an upper bound on the number of pages that have changed since the peer's last checkpoint. */
   readonly changedSince: (peer: NodeId) => number;
-  /** Returns the disks' lineage; null: the VM has no disks, or the peer's protocol has no generations. */
+  /** Returns the disks' past generations; null: the VM has no disks, or the peer's protocol has none. */
   readonly lineageFor: (peer: NodeId) => readonly Branch[] | null;
-  /** Returns the checkpoint stream's part of an offer to the peer; absent: there is no stream. */
+  /** Returns what a resync offer tells the peer of the checkpoint stream; absent: there is no stream. */
   readonly streamFor?: (peer: PeerFacts) => StreamOffer;
-  /** Returns the disks' sizes and lineage, for the offer of a last sync. */
+  /** Returns the disks' sizes and past generations, for the final disk resync after a shutdown. */
   readonly disks: () => Pick<MessageOf<'last-sync'>, 'sizes' | 'lineage'>;
 }
 
 export interface TargetSetting {
-  /** Returns the machine description that an offer must match; null: no guest can run here. */
+  /** Returns the machine description that the source's must match; null: no guest can run here. */
   readonly machine: (kind: SessionKind) => string | null;
   readonly ramBytes: () => number;
   /**
@@ -188,8 +190,8 @@ export interface TargetSetting {
    */
   readonly reserving?: (source: NodeId) => boolean;
   /**
-   * Returns the generation from which a last sync starts; 0: refuse the offer; null: ignore the offer until
-   * it is repeated.
+   * For the final disk resync after a shutdown: returns the newest disk generation that both sides have; 0:
+   * refuse the source's offer; null: ignore the offer until it is repeated.
    */
   readonly lastSyncBase?: (source: NodeId, offer: MessageOf<'last-sync'>) => number | null;
 }
@@ -202,9 +204,7 @@ export interface SourceFacts {
   readonly runs?: boolean;
   /** No resync may start with one of these members as its target. */
   readonly spared?: readonly NodeId[];
-  /**
-   * The guard suspects the local guest of a fault. No checkpoint of it is captured until the guard decides.
-   */
+  /** The local guest is suspected of a fault. No checkpoint of it is captured until that is decided. */
   readonly suspected?: boolean;
   /** Another replica leads. */
   readonly follows?: boolean;
@@ -224,7 +224,10 @@ export interface TargetFacts {
 /** An event that the driver reports to one session, usually the result of a step. */
 export type Answer =
   | { readonly type: 'paused' | 'saved' | 'resumed' | 'taken' | 'applied' | 'loaded' }
-  /** `generation` and `epoch` have the same meaning as in the message `accept`. */
+  /**
+   * What the target shares with the source: a checkpoint (`based`), the newest common disk generation, and
+   * the newest common epoch of the checkpoint stream.
+   */
   | {
       readonly type: 'prepared';
       readonly based: boolean;
@@ -245,15 +248,18 @@ export type Answer =
   | { readonly type: 'copied' }
   | { readonly type: 'differing'; readonly damage: DiskDamage }
   | ({ readonly type: 'progress'; readonly memory?: RoundProgress } & RoundProgress)
-  /** The delivery of input has stopped after the `vm-sync` entry at `op`. */
+  /** The delivery of input has stopped after the `vm-sync` log entry at `op`. */
   | { readonly type: 'held'; readonly op: Op }
   | { readonly type: 'sent'; readonly bytes: number; readonly covered: number }
-  /** The target has received the entire checkpoint, and its `vm-sync` is committed. */
+  /** The target has received the entire checkpoint, and the `vm-sync` log entry for it is committed. */
   | { readonly type: 'arrived'; readonly op: Op }
   /** The guest that the target has kept has missed too much input to continue. */
   | { readonly type: 'outrun' }
   | { readonly type: 'verified'; readonly findings: VerifyFindings }
-  /** The tick of a last sync. `viable`: the peer is reachable, and both still have their roles. */
+  /**
+   * The periodic event of the final disk resync after a shutdown. `viable`: the peer is reachable, and both
+   * still have their roles.
+   */
   | { readonly type: 'poll'; readonly viable: boolean }
   | { readonly type: 'failed'; readonly why: string };
 
@@ -271,8 +277,8 @@ export interface SessionRequest {
   readonly peer: NodeId;
   readonly cause: Cause | FirstLaneRequest['kind'];
   /**
-   * With `checked`: where the comparison starts, which is `damage.next` of the previous session. With
-   * `mended`: the number of slices.
+   * For a disk check (`checked`): where it starts, which is `damage.next` of the previous session. For a
+   * repair (`mended`): the number of slices into which the disks are split.
    */
   readonly from?: number;
 }
@@ -283,13 +289,13 @@ export type TargetEvent = SessionEvent | Timed<{ readonly type: 'tick' } & Targe
 /** Steps that the driver carries out in the same way for every kind of session. */
 export type CommonStep =
   | { readonly type: 'send'; readonly message: SessionMessage }
-  /** Data plane: attach to the target's inbox and memory, using the grants from its `accept`. */
+  /** Data plane: attach to the target's receive buffer and RAM, with the credentials from its `accept`. */
   | { readonly type: 'attach'; readonly inbox: Uint8Array; readonly ram: Uint8Array }
   /** Data plane: compare only the disk extents that have changed since this generation. */
   | { readonly type: 'limit-disks'; readonly generation: number }
   /**
    * Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: both guests are
-   * paused. `from`: the position at which a round over `disks` starts.
+   * paused. `from`: the disk and page at which a round over `disks` starts.
    */
   | {
       readonly type: 'round';
@@ -298,15 +304,18 @@ export type CommonStep =
       readonly final: boolean;
       readonly from: number;
     }
-  /** Log: propose a `vm-sync`. Both sides stop delivering input after that entry. Answered by `held`. */
+  /**
+   * Log: propose a `vm-sync` log entry. Both sides stop delivering input after that entry. Answered by
+   * `held`.
+   */
   | { readonly type: 'propose' }
   /** Data plane: stop all reads and writes of this session, and resume the delivery of input. */
   | { readonly type: 'close' }
   | { readonly type: 'trace'; readonly text: string };
 
 /**
- * Data plane: expose an inbox to the peer, and any other memory that this kind of session needs. On a target,
- * `grant` gives access to the source's inbox. Answered by `opened`.
+ * Data plane: expose a receive buffer (inbox) to the peer, and any other memory that this kind of session
+ * needs. On a target, `grant` gives access to the source's inbox. Answered by `opened`.
  */
 export type OpenStep = { readonly type: 'open'; readonly key: Uint8Array; readonly grant?: Uint8Array };
 
@@ -320,13 +329,13 @@ export type ResyncSourceStep =
   /** `holdsInput`: hold back input before the paused target would miss too much of it to keep its guest. */
   | (OpenStep & { readonly lane: number; readonly holdsInput: boolean; readonly urgent: boolean })
   | GuestStep
-  /** Data plane: use this epoch as the checkpoint that both sides share. */
+  /** Data plane: use this epoch of the checkpoint stream as the checkpoint that both sides share. */
   | { readonly type: 'rebase'; readonly epoch: number }
   /** Data plane: also compare this slice of the disks, whether or not it has changed. */
   | { readonly type: 'add-slice'; readonly slice: number }
   /** Guest: make its vCPUs sleep for `percent` of the time. */
   | { readonly type: 'throttle'; readonly percent: number }
-  /** Data plane: send the state of devices, flows and rings. Answered by `sent`. */
+  /** Data plane: send the state of devices, TCP connections and NIC rings. Answered by `sent`. */
   | { readonly type: 'send-state'; readonly op: Op }
   | { readonly type: 'record'; readonly record: TransferRecord };
 
@@ -371,7 +380,8 @@ export type LastSyncStep =
   /** Data plane: forget the checkpoints that this replica shares with its peers. */
   | { readonly type: 'forget' }
   /**
-   * On the source: the last sync has ended. `why` is the reason for an abort; null: the target is up to date.
+   * On the source: the final disk resync after a shutdown has ended. `why` is the reason for an abort; null:
+   * the target is up to date.
    */
   | { readonly type: 'ended'; readonly why: string | null };
 

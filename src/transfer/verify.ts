@@ -1,5 +1,6 @@
 /**
- * A verification compares the primary's guest with a backup's at one viewstamp, and changes neither.
+ * A verification compares the primary's guest with a backup's at one log position, and changes neither. A
+ * `vm-sync` log entry fixes that position.
  *
  *   source: opening -> offering -> syncing (`vm-sync` proposed) -> pausing -> taking -> resuming -> comparing
  *   target: opening -> looking  -> waiting (for the `vm-sync`)  -> pausing -> taking -> resuming -> sending
@@ -16,7 +17,8 @@ import type { Session } from './session.js';
 import type { Answer, TargetFacts, VerifyFindings, VerifyStep } from './types.js';
 
 /**
- * Advances the pause, which is the same on both sides. It starts in the phase `before`, and ends in `after`.
+ * Advances the guest's pause for hashing, which is the same on both sides. It starts in the phase `before`,
+ * and ends in `after`.
  */
 function stepPause(
   session: Session<string, VerifyStep>,
@@ -83,7 +85,10 @@ export class VerifySource extends SourceSession<'syncing' | 'taking' | 'resuming
     this.emit({ type: 'collect' });
   }
 
-  /** Proposes the `vm-sync` once both sides have hashed their memory. The target accepts only when it has. */
+  /**
+   * Proposes the `vm-sync` log entry, at which both guests pause, once both sides have hashed their memory.
+   * The target accepts only when it has.
+   */
   protected onAccept(): void {
     if (!this.hashed) return;
     this.phase = 'syncing';
