@@ -10,7 +10,8 @@ import type { StorageLatency } from './members/storage-latency.js';
 export type FsyncTimes = Readonly<Pick<StorageLatency, 'ownMs' | 'slowestMs'>>;
 
 /**
- * One commit, then a record and two configuration files, each of which also needs an fsync of its directory.
+ * The fsyncs in one cluster change: one commit, then a record and two configuration files, each of which also
+ * needs an fsync of its directory.
  */
 const fsyncsPerChange = 8;
 
@@ -25,7 +26,8 @@ export function withLatencies(
 ): EngineOptions & { readonly ackSilenceMs: Milliseconds } {
   const own = (): Milliseconds => latency.ownMs;
   const slowest = (): Milliseconds => latency.slowestMs;
-  // A resync's target commits the vm-sync, and writes its staged pages, journal, images and disk note.
+  // A resync's target stores the `vm-sync` log entry, and writes its staged pages, its journal, its images
+  // and the record of their state.
   const session = { failingMs: 10, offerWaitMs: 10, progressWaitMs: 10, confirmWaitMs: 10, pauseMaxMs: 4 };
   const core = lengthened({ ...options.transfer.core, roundLatencyMs: 0 }, session, slowest);
   // A round exchanges digests and pages, for the memory and for each changed part of the disks.

@@ -117,8 +117,8 @@ export class Effects {
   }
 
   /**
-   * Stores the `durability: memory` mark first, if it is due. That is early enough, because the log accepts
-   * entries only after a promise.
+   * With `durability: memory`, first stores the mark that a crash may lose log entries, if that is due. That
+   * is early enough, because the log accepts entries only after a promise.
    */
   private promise(effect: Extract<Effect, { type: 'promise' }>): void {
     const { plane, unforcedMark } = this.ports;

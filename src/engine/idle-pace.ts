@@ -1,6 +1,6 @@
 /**
- * Lowers the rate at which an idle replica ticks and surveys the cluster. Each tick preempts a guest on the
- * same CPU, and the survey is the largest part of a tick's CPU time.
+ * Lowers the rate at which an idle replica ticks and evaluates all members' state (the survey). Each tick
+ * preempts a guest on the same CPU, and the survey is the largest part of a tick's CPU time.
  *
  * A rest is the time between two ticks. It never extends past the election timeout, and any event restores
  * the full rate. Traffic that the data plane handles by itself is not an event, unless its output is held for
@@ -20,7 +20,10 @@ interface Activity extends Pick<PlaneProgress, 'heldSince'>, Partial<Pick<PlaneP
 export interface Deadlines extends Activity {
   /** When this replica would start an election; null: it is not waiting for a heartbeat. */
   readonly electionAt: Milliseconds | null;
-  /** The lease with its stretch. The data plane tolerates a rest of that length (native/plane/gate.h). */
+  /**
+   * The current, possibly lengthened lease. The data plane tolerates that long between ticks
+   * (native/plane/gate.h).
+   */
   readonly leaseMs: Milliseconds;
   /** The host is short of CPU. Output is then always late, and more ticks would only delay it further. */
   readonly starved?: boolean;
@@ -29,7 +32,7 @@ export interface Deadlines extends Activity {
 export class IdlePace {
   /** The time from the last tick to the next. */
   restMs: Milliseconds = bounds.tickMs;
-  /** Called when an event cuts a rest short. */
+  /** Called when an event cuts the wait for the next tick short. */
   onWake: () => void = () => undefined;
   readonly loadDetector: LoadDetector;
   private readonly reportIntervalMs: Milliseconds;
@@ -55,8 +58,8 @@ export class IdlePace {
   }
 
   /**
-   * Requests a prompt tick, because something has happened that it may act on. Ends the current rest and the
-   * low-load period. Unlike `wake`, it leaves the replica idle.
+   * Requests a prompt tick, because something has happened that it may act on. Ends the wait between ticks
+   * and the low-load period. Unlike `wake`, it leaves the replica idle.
    */
   requestTick(): void {
     this.loadDetector.reset();
@@ -73,27 +76,29 @@ export class IdlePace {
     this.restsUntil = Math.min(this.restsUntil, at);
   }
 
-  /** Whether the time since the last tick was a planned rest that ended on time, and not a stall. */
+  /** Whether the time since the last tick was a planned wait that ended on time, and not a stall. */
   hasRested(now: Milliseconds): boolean {
     return now <= this.restsUntil + bounds.restSlackMs;
   }
 
   isIdle(now: Milliseconds, { heldSince, stream, lagMs = [] }: Activity): boolean {
     this.activeAt ??= now;
-    // Large epochs hold output for longer, and there is nothing to decide until a backup is slow.
+    // Large checkpoints hold output for longer, and there is nothing to decide until a backup is slow.
     const streams = (stream?.fed ?? 0) !== 0 && !lagMs.some(isSlow);
     const waits = now - (heldSince ?? now) >= (streams ? this.reportIntervalMs : bounds.streamLateMs);
     return !waits && now - this.activeAt >= bounds.idleAfterMs;
   }
 
-  /** Whether this tick should survey the cluster. `urgent` requires a survey, but leaves the replica idle. */
+  /**
+   * Whether this tick should evaluate all members' state. `urgent` forces that, but leaves the replica idle.
+   */
   isDue(now: Milliseconds, activity: Activity, urgent: boolean): boolean {
     if (this.isIdle(now, activity) && !urgent && now - this.ranAt < this.reportIntervalMs) return false;
     this.ranAt = now;
     return true;
   }
 
-  /** Sets `restMs`. Called at the end of a tick. */
+  /** Sets the time until the next tick (`restMs`). Called at the end of a tick. */
   rest(now: Milliseconds, deadlines: Deadlines): void {
     const { electionAt, leaseMs } = deadlines;
     const longestMs = bounds.restReports * this.reportIntervalMs;

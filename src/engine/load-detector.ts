@@ -1,6 +1,6 @@
 /**
  * Detects low load: the VM has sent and received little for a while, and no member needs attention. The
- * primary then stretches the lease, so that all replicas can sleep. The cost is that a failover begins later.
+ * primary then lengthens the lease, so that all replicas can sleep. The cost is that a failover begins later.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';

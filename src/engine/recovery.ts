@@ -37,7 +37,8 @@ export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
   if (membership.isStoring) return 'pending';
   const refusal = recoveryRefusal(engine);
   if (refusal !== null) return { refused: refusal };
-  // The disk note may name a view that this replica never joined. The replica must serve in a later view.
+  // The stored record of which member served last may name a view that this replica never joined. The replica
+  // must serve in a later view.
   if (!isRecovered(engine)) membership.recover(vm.admin.status.diskNote?.servedView ?? 0);
   if (!isRecovered(engine) || vm.verdict() === null) return 'pending';
   const { type } = vm.roster.survey().succession;

@@ -77,8 +77,8 @@ export class ReplicaEngine {
 
   constructor(given: EngineOptions, ports: EnginePorts) {
     this.ports = ports;
-    // This replica may have acknowledged any stretch before it restarted, so it waits for the longest
-    // possible lease before it votes.
+    // This replica may have acknowledged a lease of any length before it restarted, so it waits for the
+    // longest possible lease before it votes.
     const cautious = { ...given.core, ...longestWaits(given.core, given.adaptiveLease.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.pace = new IdlePace(given.reportIntervalMs);
@@ -183,7 +183,7 @@ export class ReplicaEngine {
    * Stops cleanly. The replica first waits a limited time for a moment at which stopping costs no protection,
    * so ticks must continue until the promise resolves. It then notifies the other members and stops the
    * guest. The guest is kept if it is quarantined, or if `keepsGuest` is set and the guest is marked for
-   * adoption.
+   * adoption by the next daemon.
    */
   leave(keepsGuest = false): Promise<void> {
     return new Promise((resolve) => {
@@ -193,7 +193,7 @@ export class ReplicaEngine {
     });
   }
 
-  /** Resolves when no vote and no record is being stored. */
+  /** Resolves when no vote, setting, membership or cluster record is being stored. */
   async idle(): Promise<void> {
     for (const part of [this.effects, this.safety, this.membership, this.vm.record]) await part.idle();
   }
@@ -247,8 +247,8 @@ export class ReplicaEngine {
   }
 
   /**
-   * Handles a message from the side channel. Such a message does not show that the fabric works, so it does
-   * not count as activity of the peer.
+   * Handles a message from the side channel, which bypasses the fabric. Such a message does not show that the
+   * fabric works, so it does not count as activity of the peer.
    */
   onUrgent(from: NodeId, bytes: Uint8Array): void {
     if (this.stopped || !this.peers.connected.has(from)) return;
@@ -280,7 +280,7 @@ export class ReplicaEngine {
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.loadDetector.watch(now, progress);
     else pace.loadDetector.reset();
-    // A member with an older release grants no stretched lease.
+    // A member with an older release grants no lease beyond the configured length.
     const starved =
       this.vm.isCpuShort &&
       [...this.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
@@ -355,7 +355,7 @@ export class ReplicaEngine {
       if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);
   }
 
-  /** Whether there is a primary, and all members are reachable and support stretched leases. */
+  /** Whether there is a primary, and all members are reachable and support lengthened leases. */
   private maySleep(): boolean {
     const { self, members } = this.options.core;
     const isHealthy = (peer: NodeId): boolean =>

@@ -1,6 +1,7 @@
 /**
  * The VM's side of a replica's engine. It owns the parts that manage the guest (vm-parts.ts), routes events
- * to them, and gives all of them the same survey of the cluster. The rules are in src/guest.
+ * to them, and gives all of them the same snapshot (survey) of all members' state. The rules are in
+ * src/guest.
  */
 import type { Cause } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -72,7 +73,7 @@ export class ReplicatedVm {
   private led = { view: 0, startOp: 0, since: 0 };
   /** The op of the newest view-start entry that the log has delivered. */
   private viewStartOp: Op = 0;
-  /** The view in which the guest has caught up, and waits for the gate to open; 0: none. */
+  /** The view in which the guest has caught up, and waits for its output to be enabled; 0: none. */
   private gateView: View = 0;
   /**
    * The last other primary that had an in-sync guest, since the local guest last served or booted. The
@@ -208,7 +209,8 @@ export class ReplicatedVm {
 
   /**
    * Called when the replica stops. Drops the guest and reports that, so that no boot waits for this member.
-   * With `keepsGuest`, a marked guest is kept instead, for the next daemon to adopt.
+   * With `keepsGuest`, a guest that is marked as having the VM's state is kept instead, for the next daemon
+   * to adopt.
    */
   leave(keepsGuest: boolean): void {
     const { keeper, queue, reporter } = this.parts;
@@ -217,7 +219,10 @@ export class ReplicatedVm {
     reporter.reportStop();
   }
 
-  /** Called after the local guest has received console input. See `InputBarrier.request`. */
+  /**
+   * Called after the local guest has received console input. Resolves to true once every in-sync backup has
+   * that input, or to false if this replica loses leadership first.
+   */
   afterInput(): Promise<boolean> {
     this.ports.pace.wake(this.ports.now());
     return this.parts.barrier.request();
@@ -238,7 +243,7 @@ export class ReplicatedVm {
     this.parts.outputs.setPrimary(view, primary);
   }
 
-  /** Routes a control message to its part. Returns false if no part handles its tag. */
+  /** Routes a control message to the component that handles its tag. Returns false if there is none. */
   onMessage(from: NodeId, bytes: Uint8Array, now: Milliseconds): boolean {
     const { transfer, outputs, guard, record, stream } = this.parts;
     const [tag] = bytes;
@@ -389,7 +394,7 @@ export class ReplicatedVm {
     else if (transfer.target.cannotFlush && progress.role !== 'leading')
       keeper.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
     this.parts.growth.tick(now, record.current);
-    // Frames that the taps received while no gate was open are no evidence against a new primary's tap.
+    // Frames that the taps received while no primary served are no evidence against a new primary's tap.
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
     if (this.options.canRunGuest)
@@ -464,8 +469,9 @@ export class ReplicatedVm {
   }
 
   /**
-   * Drops the connections of silent peers, to free a lane. A lane stays occupied until the writes of its last
-   * session complete, and writes to a dead host complete only when the connection is dropped.
+   * Drops the connections of silent peers, to free a session slot (lane). A slot stays occupied until the
+   * writes of its last session complete, and writes to a dead host complete only when the connection is
+   * dropped.
    */
   private dropSilentPeers(): void {
     for (const peer of this.ports.peers.connected)
@@ -504,7 +510,7 @@ export class ReplicatedVm {
     this.parts.outputs.clearDivergence(member);
   }
 
-  /** Surveys the cluster, and keeps the health core informed. */
+  /** Takes a snapshot of all members' state, and passes it to the health core. */
   private surveyCluster(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
     const { keeper, roster, transfer, readiness, lan, guard } = this.parts;
     // A guest that is serving clients has all state that they have seen, so it never becomes stale.
@@ -552,8 +558,8 @@ export class ReplicatedVm {
     if (here && (this.gateView !== 0 || keeper.state.phase === 'halted')) disks?.claim(view);
     const caughtUp = this.gateView !== 0 || progress.gate !== 'closed';
     const mayServe = here && adoption.serve(facts, caughtUp);
-    // This primary's first in-sync entry makes other marked guests stale, so its own guest must be marked
-    // first.
+    // This primary's first log entry for the in-sync set stops all guests of earlier views from being adopted
+    // after a daemon restart. So its own guest must be marked as adoptable first.
     const awaitsMark = keeper.runs && !caughtUp && keeper.mark?.view !== view;
     const guestIsVm = here && !awaitsMark && (disks?.isKnown(view) ?? true);
     if (guestIsVm && mayServe && this.gateView !== 0) {

@@ -1,4 +1,7 @@
-/** Writes one stored item in the background: one write at a time, and with back-off after a failure. */
+/**
+ * Writes one piece of persistent state in the background: one write at a time, and with back-off after a
+ * failure.
+ */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
@@ -41,7 +44,7 @@ export class StoreJob {
   }
 
   /**
-   * Does nothing during a write or a back-off, so the owner calls it on each tick until its item is stored.
+   * Does nothing during a write or a back-off, so the owner calls it on each tick until its state is stored.
    * `stored` is called after a success, unless the replica has stopped.
    */
   attempt(write: () => Promise<void>, stored: () => void): void {

@@ -41,14 +41,14 @@ export interface EngineOptions {
   readonly hardState: HardState;
   /** The log as the scan at startup found it. The data plane starts with `hardState.view` promised. */
   readonly tail: LogTail;
-  /** The last in-sync and vm-boot entries of that log. Absent: the log has none. */
+  /** The log's last entry for the in-sync set, and its last `vm-boot` entry. Absent: it has none. */
   readonly setEntries?: readonly LoggedEntry[];
   /** The view of the last entry that the log has discarded. Absent: it has discarded none. */
   readonly baseView?: View;
   readonly adaptiveLease: AdaptiveLeaseOptions;
   readonly readiness: ReadinessOptions;
   readonly lastSync: { readonly bootMs: Milliseconds; readonly offMs: Milliseconds };
-  /** See `bounds.setRenewalEntries`. */
+  /** The in-sync set is logged again after this many entries, so that the older log can be released. */
   readonly setRenewalEntries: number;
   /** All output waits for the in-sync set: no port has `release: immediate`. */
   readonly holdsAllOutput: boolean;
@@ -66,7 +66,10 @@ export interface EngineOptions {
   readonly mailSilenceMs: number;
   readonly outputs: Omit<LedgerOptions, 'self'>;
   readonly release: ReleaseMode;
-  /** Absent: `active`. The other settings require a release mode that holds output. */
+  /**
+   * Whether backups are active or passive. Absent: `active`. The other settings require a release mode that
+   * holds output.
+   */
   readonly backups?: BackupSetting | undefined;
   /** Input may bypass the log: `vm.backups` is `passive`. */
   readonly bypassesLog?: boolean;
@@ -75,9 +78,9 @@ export interface EngineOptions {
   readonly guard: EngineGuardOptions;
   /** The cluster record as it was stored. Absent: it has never changed. */
   readonly record?: ClusterRecord | undefined;
-  /** Absent: the VM has no virtual hardware. */
+  /** The VM's memory, vCPUs, disks and NICs. Absent: the VM has no virtual hardware. */
   readonly shape?: Shape | undefined;
-  /** The log was written for another shape of the VM, so every guest that its entries started has stopped. */
+  /** The log was written for other virtual hardware, so every guest that its entries started has stopped. */
   readonly reshaped?: boolean;
   /** The configured policies. Their defaults are `serve` and `restart`. */
   readonly whenUnprotected?: 'serve' | 'hold' | undefined;
@@ -109,7 +112,10 @@ export interface ReadinessOptions {
   readonly checkpointMs: Milliseconds;
   /** Once output has been held for this long, the VM does not count as serving. */
   readonly outputWaitMs: Milliseconds;
-  /** See `bounds.voteLagMs` and `bounds.idleEntryMs`. */
+  /**
+   * A member whose log lags by `voteLagMs`, beyond its fsync times, does not count as a voter. A log that is
+   * idle for `idleEntryMs` gets a no-op entry, which tests that members still store entries.
+   */
   readonly voteLagMs: Milliseconds;
   readonly idleEntryMs: Milliseconds;
 }
@@ -182,14 +188,14 @@ export interface EnginePorts {
   readonly suspectPath?: ((peer: NodeId) => void) | undefined;
   /** Sends over the side channel, whose other end calls `onUrgent`. Absent: there is no side channel. */
   readonly sendUrgent?: ((peer: NodeId, bytes: Uint8Array) => void) | undefined;
-  /** Records a decision of the guard, for operators to read later. */
+  /** Records a decision of health monitoring, for operators to read later. */
   readonly decided: (verdict: Decided) => void;
   readonly announce: (event: Announcement) => void;
   /** Receives events for the journal and the metrics. Absent: neither is kept. */
   readonly activity?: ((activity: Activity) => void) | undefined;
   /** Receives control messages for leader placement. Absent: placement is off on this replica. */
   readonly onPlacementMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
-  /** Receives control messages that request or carry the verdict. Absent: they are ignored. */
+  /** Receives control messages that request or carry the protection verdict. Absent: they are ignored. */
   readonly onVerdictMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Called when the replica must stop. `why` begins with an error code. */
   readonly fail: (why: string) => void;
@@ -211,8 +217,8 @@ export interface TransferFiles {
   readonly dirty: (index: number) => string;
   readonly state: string;
   /**
-   * The VM's UEFI variables, if it has any. A checkpoint carries them in its device state, so only the last
-   * sync reads and writes this file.
+   * The VM's UEFI variables, if it has any. A checkpoint carries them in its device state, so only the final
+   * disk resync after a shutdown reads and writes this file.
    */
   readonly firmware?: string;
 }

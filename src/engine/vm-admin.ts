@@ -22,12 +22,12 @@ export interface VmStatus {
   readonly recentBoots: number;
   readonly desired: DesiredState;
   readonly lastHalt: HaltCause | null;
-  /** The last sync of the disks is running. */
+  /** The final resync of the disks after the guest's shutdown is running. */
   readonly syncing: boolean;
   /** Whether backups are active or passive. Meaningful only while this replica leads. */
   readonly backupMode: BackupMode;
   readonly cpuWaitPercent: number | null;
-  /** null: the VM has no disks. */
+  /** The record of which member served last, and of the local disks' state; null: the VM has no disks. */
   readonly diskNote: DiskNote | null;
 }
 
@@ -92,14 +92,17 @@ export class VmAdmin {
     return this.parts.memberChanges.ask(change, this.view);
   }
 
-  /** For `falcon recover`. Returns the reason for a refusal; null: done. */
+  /**
+   * For `falcon recover`: continues the VM from the local guest or disks. Returns the reason for a refusal;
+   * null: done.
+   */
   continueHere(): string | null {
     return this.parts.boots.continueHere(this.view);
   }
 
   /**
-   * Whether the member can be replaced. Its replacement starts with an empty disk note, so a majority must
-   * have the newest note without counting this member.
+   * Whether the member can be replaced. Its replacement will not know which member served last, so a majority
+   * must have stored that without counting this member.
    */
   isReplaceable(member: NodeId): boolean {
     return this.parts.disks?.isOnMajority(member) ?? true;

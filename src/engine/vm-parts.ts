@@ -65,7 +65,7 @@ export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly dropConnection: (peer: NodeId, why: string) => void;
 }
 
-/** What the parts need of their owner. */
+/** What the components of a replicated VM need of their owner, `ReplicatedVm`. */
 export interface VmOwner {
   /** Must not be called while the parts are being built. */
   readonly parts: () => VmParts;

@@ -28,7 +28,7 @@ export class BackupKinds {
   private readonly ports: KindsPorts;
   /** The one backup that becomes active first, in a trial of active mode. */
   private canary: NodeId | undefined;
-  /** The canary has become active, so any further resync of it means that the trial has failed. */
+  /** The trial's first backup has become active, so any further resync of it means that the trial failed. */
   private canaryRuns = false;
   private requestAt: Milliseconds = 0;
   /**
@@ -71,7 +71,8 @@ export class BackupKinds {
   }
 
   /**
-   * Feeds measurements to the policy. Called on a primary whose guest is the VM, before any session begins.
+   * Feeds measurements to the policy that chooses active or passive backups. Called on a primary whose guest
+   * is the VM, before any session begins.
    */
   measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[], wanted: number): void {
     const before = this.mode.mode;
@@ -99,7 +100,8 @@ export class BackupKinds {
     const hangs = (node: NodeId): boolean =>
       transfer.isFailing(node) &&
       transfer.sessions.some(({ peer, phase }) => peer === node && phase === 'confirming');
-    // Stop streaming to an unreachable or hung backup: epochs that it never accepts would stall the guest.
+    // Stop streaming to an unreachable or hung backup: checkpoints that it never accepts would stall the
+    // guest.
     for (const { node, reachable } of peers)
       if (hasMember(stream.fed, node) && (!reachable || hangs(node))) plane.streamDrop(node);
     const next = this.toSwitch(peers);

@@ -80,7 +80,8 @@ export class Backups {
   /** For each member, whether its last report showed that it expects all input in the log. */
   private readonly expectsLog = new Map<NodeId, boolean>();
   /**
-   * The in-sync entry that keeps the log from being released, and the log's size when that entry was seen.
+   * The log entry that names the bootable members, and so keeps the log from being released, and the log's
+   * size when that entry was seen.
    */
   private retained = { op: 0, writtenSegments: 0 };
   private readonly options: EngineOptions;
@@ -126,7 +127,7 @@ export class Backups {
     const committed = roster.inSync.current;
     // The primary may serve without a backup only on two conditions.
     // - Input has been admitted. Before that no client waits, and serving alone would needlessly end the
-    //   other members' status as bootable.
+    //   other members' right to boot the VM from their disks.
     // - It receives from a majority. A primary that can only send would propose a set without its healthy
     //   backups. Its successor would commit that entry, and so make them stale.
     const mayServeAlone = survey.own.report!.admittedBootOp !== 0 && roster.receivesFromMajority();
@@ -261,7 +262,7 @@ export class Backups {
   }
 
   /**
-   * Proposes the in-sync entry again when a member starts to follow, since that member's log may have
+   * Writes the in-sync set to the log again when a member starts to follow, since that member's log may have
    * restarted after the entry. Also does so before the entry keeps too much of the log from being released.
    */
   private renewBootableEntry({ commitOp, acked, log }: PlaneProgress): void {
@@ -293,8 +294,8 @@ export class Backups {
   }
 
   /**
-   * Whether the member's resync must wait for its turn (resync-turns.ts). A resync that clients are waiting
-   * for is never queued.
+   * Whether the member's resync must wait behind those of other VMs (resync-turns.ts). A resync that clients
+   * are waiting for is never queued.
    */
   private queuing(
     { report }: RankedMember,

@@ -32,7 +32,7 @@ interface Waiter {
 }
 
 interface Progress {
-  /** The number of the last input that the backup has. */
+  /** The number of the last console input that the backup has. */
   received: number;
   resyncing: boolean;
 }
@@ -67,7 +67,7 @@ export class InputBarrier {
     return new Promise((resolve) => this.waiters.push({ number, resolve }));
   }
 
-  /** Records that the backup holds an epoch that includes all console input up to the number `input`. */
+  /** Records that the backup holds a checkpoint that includes all console input up to the number `input`. */
   covered(peer: NodeId, input: number): void {
     const progress = this.lacking.get(peer);
     if (progress === undefined) return;
@@ -87,7 +87,7 @@ export class InputBarrier {
     for (const { node, standing } of verdict.members) {
       const progress = this.lacking.get(node);
       if (progress === undefined) continue;
-      // A passive backup that is out of sync can return to the in-sync set without a session.
+      // A passive backup that is out of sync can return to the in-sync set without a resync.
       const awaited = standing === 'in-sync' || (standing === 'out-of-sync' && !this.ports.isSpared(node));
       if (awaited && !progress.resyncing && !this.ports.isFed(node)) this.resync(node, progress);
       if (awaited || (standing === 'syncing' && captured.includes(node)))

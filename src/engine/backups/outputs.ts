@@ -1,4 +1,4 @@
-/** Connects the output-checking core (src/output) to the data plane and to the other replicas. */
+/** Connects the comparison of the guests' output (src/output) to the data plane and to the other replicas. */
 import type { SessionQueue } from '../../backups/session-queue.js';
 import { OutputLedger } from '../../output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/types.js';

@@ -14,7 +14,7 @@ interface Plan {
   readonly begin: () => void;
   until: Milliseconds | null;
   /**
-   * When the target was last seen loading a checkpoint. The entry that adds it to the in-sync set follows
+   * When the target was last seen loading a checkpoint. The log entry that adds it to the in-sync set follows
    * shortly after.
    */
   loadsAt: Milliseconds;
@@ -41,7 +41,7 @@ export class PlannedTransfer {
   }
 
   /**
-   * Advances the plan, and returns whether new checkpoints must wait.
+   * Advances the planned transfer, and returns whether new checkpoints must wait.
    * `checkpoints`: this replica can bring a member into the in-sync set.
    * `proposed`: the in-sync set that has been proposed, and may be committed at any moment.
    */
@@ -63,7 +63,7 @@ export class PlannedTransfer {
         (report.phase === 'running' || phaseOf(node) !== undefined),
     );
     const ready = targets.some(({ node, rank }) => rank === 'eligible' && phaseOf(node) === undefined);
-    // Wait while the proposed set lacks a target: its commit would abort the transfer.
+    // Wait while the proposed in-sync set lacks a target: its commit would abort the transfer.
     const mayLeave =
       proposed !== null && targets.some(({ node, rank }) => rank === 'eligible' && !proposed.includes(node));
     if (checkpoints && mayLeave && now < plan.until) return false;

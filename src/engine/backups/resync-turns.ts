@@ -17,7 +17,7 @@ import type { Survey } from '../vm/roster.js';
 export interface TurnFacts {
   readonly now: Milliseconds;
   readonly primary: NodeId | null;
-  /** This replica's gate is open. */
+  /** This replica is the primary, and its output is enabled. */
   readonly serves: boolean;
   readonly survey: Pick<Survey, 'own' | 'others' | 'members'>;
   /** The targets of the resyncs that this replica is sending. */
@@ -38,21 +38,21 @@ export class ResyncTurns {
    */
   private away: { readonly at: Milliseconds; readonly syncOp: number } | null = null;
 
-  /** Without a `board`, no resync waits for a turn. */
+  /** `board` is shared by the host's VMs. Without one, no resync waits for those of other VMs. */
   constructor(board: TurnBoard | undefined) {
     this.board = board;
   }
 
   /**
-   * Returns the turn for this member's report. Takes the current `phase`, because a report may announce the
-   * loss of the guest before the next tick.
+   * Returns whether this member's resync needs and has its turn among the host's VMs, for its report. Takes
+   * the current `phase`, because a report may announce the loss of the guest before the next tick.
    */
   report(phase: GuestPhase): ResyncTurn {
     if (this.board === undefined || (this.away === null && phase !== 'absent')) return 'none';
     return this.has('receive') ? 'granted' : 'waiting';
   }
 
-  /** On the primary: whether the member's resync still lacks the turn on either of the two hosts. */
+  /** On the primary: whether the member's resync still waits for other VMs on either of the two hosts. */
   isQueued({ resyncTurn }: GuestReport): boolean {
     if (this.board === undefined || resyncTurn === 'none') return false;
     return resyncTurn === 'waiting' || !this.has('send');

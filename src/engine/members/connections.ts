@@ -60,8 +60,8 @@ export class Connections {
   }
 
   /**
-   * Clears the suspicion: the control connection is back, and both sides still have the same fabric
-   * connection.
+   * Stops suspecting the peer of failure: the control connection is back, and both sides still have the same
+   * fabric connection.
    */
   clearSuspicion(peer: NodeId): void {
     if (!this.peers.clearSuspicion(peer)) return;

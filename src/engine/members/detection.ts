@@ -19,22 +19,22 @@ import type { EnginePorts } from '../types.js';
 export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
   readonly peers: Pick<Peers, 'connected' | 'reports'>;
-  /** The lease and the election timeouts of the safety settings, before any stretch. */
+  /** The lease and the election timeouts of the safety settings, before they are lengthened. */
   configured(): Waits;
-  /** The lease that the data plane grants, before any stretch. */
+  /** The lease that the data plane grants, before it is lengthened. */
   grantedLeaseMs(): Milliseconds;
   step(event: Event): void;
 }
 
 export interface Rest {
   readonly load: Load;
-  /** See `IdlePace.sleepMs`. */
+  /** The time between two ticks under low load; 0: the load is not low. */
   readonly sleepMs: Milliseconds;
   /** This host is short of CPU, so heartbeats should be rarer and may be late. */
   readonly starved: boolean;
   /** No backup is in sync. */
   readonly alone: boolean;
-  /** The time since the last tick was a planned rest, not a stall. */
+  /** The time since the last tick was a planned wait, not a stall. */
   readonly slept: boolean;
 }
 
@@ -60,7 +60,7 @@ export class Detection {
     return stretched(this.ports.configured(), this.adaptiveLease.stretch);
   }
 
-  /** The lease as adapted to false alarms, without the additional stretch of an idle VM. */
+  /** The lease as adapted to false alarms, without the further lengthening for an idle VM. */
   get adaptedLeaseMs(): Milliseconds {
     return this.adaptiveLease.adapted * this.ports.configured().leaseMs;
   }
@@ -76,15 +76,15 @@ export class Detection {
   }
 
   /**
-   * Adopts the stretch of a heartbeat that the data plane acknowledged at the time `at`. Must be called
-   * before the consensus core learns of that heartbeat.
+   * Adopts the stretch (the factor that lengthens the lease) of a heartbeat that the data plane acknowledged
+   * at the time `at`. Must be called before the consensus core learns of that heartbeat.
    */
   onHeartbeat(at: Milliseconds | null, stretch: number): void {
     if (at === null || at <= this.heartbeatAt) return;
     this.heartbeatAt = at;
     const before = this.adaptiveLease.stretch;
-    // Unless a member has requested it, this stretch is due to light load, and a new primary does not inherit
-    // it.
+    // Unless a member has requested it, this longer lease is due to light load, and a new primary does not
+    // inherit it.
     const isLight =
       stretch === this.stretchFor('light') &&
       stretch > Math.max(this.requestedStretch, this.adaptiveLease.wanted(at));
@@ -92,7 +92,7 @@ export class Detection {
     if (stretch !== before) this.apply();
   }
 
-  /** Notes a step-down or an election. `planned`: a leadership transfer was in progress. */
+  /** Records a step-down or an election. `planned`: a leadership transfer was in progress. */
   observe(activity: Activity, view: View, planned: boolean): void {
     if (activity.type === 'stepped-down' && !planned) this.adaptiveLease.deposed(this.ports.clock.now());
     if (activity.type !== 'elected' || !['timeout', 'regained'].includes(activity.cause.type)) return;
@@ -137,7 +137,8 @@ export class Detection {
   }
 
   /**
-   * Passes the stretch to the data plane and the core. Also called when the configured times have changed.
+   * Passes the factor that lengthens the lease to the data plane and the core. Also called when the
+   * configured times have changed.
    */
   apply(): void {
     const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
@@ -147,7 +148,7 @@ export class Detection {
 
   private measure(now: Milliseconds, leaseEndsAt: Milliseconds | null): void {
     const leaseMs = this.ports.grantedLeaseMs();
-    // A member with an older release grants no stretch, so the time of the heartbeat cannot be derived.
+    // A member with an older release grants no longer lease, so the heartbeat's time cannot be derived.
     const known =
       leaseEndsAt !== null &&
       [...this.ports.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
@@ -155,7 +156,7 @@ export class Detection {
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 
-  /** The largest stretch that another member requests. */
+  /** The largest factor by which another member asks to lengthen the lease. */
   private get requestedStretch(): number {
     let requested = 1;
     for (const { wantsStretch } of this.ports.peers.reports.values())

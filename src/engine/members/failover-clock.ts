@@ -2,15 +2,15 @@
 
 export interface FailoverTimes {
   readonly view: number;
-  /** When the gate opened, on the engine's clock. */
+  /** When the new primary's output was enabled (its gate opened), on the engine's clock. */
   readonly openedAt: number;
   /** From the old primary's last heartbeat until this replica became a candidate. */
   readonly detectMs: number;
-  /** From then until it was elected, and had appended its view-start entry. */
+  /** From this replica's candidacy until it was elected, and had appended its view-start entry. */
   readonly electMs: number;
-  /** From then until its guest had consumed all input of earlier views. */
+  /** From this replica's election until its guest had consumed all input of earlier views. */
   readonly catchUpMs: number;
-  /** From then until the gate opened. */
+  /** From when the guest had caught up until its output was enabled. */
   readonly gateMs: number;
 }
 
@@ -44,7 +44,7 @@ export class FailoverClock {
   }
 
   gateOpened(view: number, at: number): void {
-    // The gate opens again when the VM reboots within a view. That is not a failover.
+    // Output is enabled again when the VM reboots within a view. That is not a failover.
     if (this.last?.view === view) return;
     const leadingAt = this.leadingAt ?? at;
     const candidateAt = Math.min(this.candidateAt ?? leadingAt, leadingAt);

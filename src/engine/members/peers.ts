@@ -116,16 +116,16 @@ export class Peers {
   }
 
   /**
-   * Clears the suspicion, because the control connection is back and will signal the next failure. Returns
-   * whether the peer was suspected.
+   * Stops suspecting the peer of failure, because the control connection is back and will signal the next
+   * failure. Returns whether the peer was suspected.
    */
   clearSuspicion(peer: NodeId): boolean {
     return this.suspicions.delete(peer);
   }
 
   /**
-   * Returns the suspected peers that were newly found alive (true) or dead (false). Call it after `silent`,
-   * which records their activity.
+   * Returns the suspected peers that were newly found alive (true) or dead (false). Call it after
+   * `findStuck`, which records their activity.
    * `proofMs`: activity within this time after the suspicion proves nothing, as it may have been in flight.
    * `silenceMs`: a live peer shows activity at least this often.
    */
@@ -204,8 +204,7 @@ export class Peers {
     return [...this.connected].filter(
       (peer) =>
         (this.activityAt.get(peer) ?? 0) - (this.messageAt.get(peer) ?? 0) > silenceMs ||
-        // The peer's messages show that it is alive. A paused peer sends none, and so meets neither
-        // condition.
+        // The peer's messages show that it is alive. A paused peer sends none, and so passes neither test.
         (this.messageAt.get(peer) ?? 0) - (this.caughtUpAt.get(peer) ?? 0) > ackMs,
     );
   }

@@ -1,7 +1,8 @@
 /**
- * Changes the safety settings (src/consensus/safety.ts) while the cluster runs. Each member applies a
- * committed step locally, in its data plane and on disk before it reports that step to any other member. The
- * primary completes the change once all members have reported it, or aborts it after a timeout.
+ * Changes the safety settings, such as the lease and durability (src/consensus/safety.ts), while the cluster
+ * runs. Each member applies a committed step locally, in its data plane and on disk before it reports that
+ * step to any other member. The primary completes the change once all members have reported it, or aborts it
+ * after a timeout.
  */
 import { pack } from 'msgpackr';
 
@@ -46,7 +47,7 @@ export class SafetyChange {
   state: SafetyState;
   private readonly core: EngineOptions['core'];
   private readonly ports: SafetyPorts;
-  /** The state that each peer has reported over its current connection. */
+  /** The state of the safety settings that each peer has reported over its current connection. */
   private readonly peerStates = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
   /**
    * How often each peer that has not reported yet was polled. Its first report may have been dropped, because
@@ -55,8 +56,8 @@ export class SafetyChange {
   private readonly polls = new Map<NodeId, number>();
   private readonly job: StoreJob;
   /**
-   * The newest committed state. It becomes `state` once it is stored, and until then the change waits for
-   * this member.
+   * The newest committed safety settings. It becomes `state` once it is stored, and until then the change
+   * waits for this member.
    */
   private known: SafetyState;
   /**
@@ -84,8 +85,9 @@ export class SafetyChange {
   }
 
   /**
-   * Proposes a change, on the primary. Returns the members that prevent it, because they are unreachable,
-   * have not reported or are too old. Empty: the change has been proposed, or is already in force.
+   * Proposes a change of the safety settings, on the primary. Returns the members that prevent it, because
+   * they are unreachable, have not reported or are too old. Empty: the change has been proposed, or is
+   * already in force.
    */
   ask(to: Safety): readonly NodeId[] {
     const { count, inForce: from } = this.state;
@@ -133,7 +135,10 @@ export class SafetyChange {
     });
   }
 
-  /** `leads`: the view that this replica leads; null: none. `fsynced`: see `PlaneProgress.forced`. */
+  /**
+   * `leads`: the view that this replica leads; null: none. `fsynced`: all acknowledged entries are on disk,
+   * and later ones will be before they are acknowledged.
+   */
   tick(now: Milliseconds, leads: View | null, fsynced: boolean): void {
     const { count, next } = this.state;
     // Messages may be lost, so the state is broadcast for a while after a change has ended.

@@ -68,7 +68,7 @@ export class SharedMembership {
     );
   }
 
-  /** A full log drops the proposal, so the caller must repeat it. */
+  /** Proposes the membership as a log entry. A full log drops it, so the caller must repeat it. */
   propose(membership: Membership): void {
     this.ports.plane.propose(entryKinds.safety, pack({ membership }));
   }

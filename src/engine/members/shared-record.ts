@@ -1,7 +1,7 @@
 /**
- * Replicates the cluster record (src/guest/record.ts). Each change is a log entry. A member stores and
- * applies the change before it reports it to the others. The change is complete once a majority has reported
- * it.
+ * Replicates the cluster record: the VM's power state, hosts and hardware (src/guest/record.ts). Each change
+ * is a log entry. A member stores and applies the change before it reports it to the others. The change is
+ * complete once a majority has reported it.
  *
  * The entries have the kind `safety`. Members of protocol 10 skip such entries if they cannot decode them.
  */
@@ -52,7 +52,7 @@ export class SharedRecord {
    */
   private known: ClusterRecord;
   private stored: ClusterRecord;
-  /** The record that each peer has stored, as reported over its current connection. */
+  /** The cluster record that each peer has stored, as reported over its current connection. */
   private readonly peerRecords = new Map<NodeId, ClusterRecord>();
   private readonly job: StoreJob;
   private change: Change | null = null;
@@ -76,7 +76,9 @@ export class SharedRecord {
     return members.filter((node) => covers(recordOf(node), this.known)).length >= majorityOf(members.length);
   }
 
-  /** Commits a change. Called on the primary of `view`. Only one change runs at a time. */
+  /**
+   * Commits a change to the cluster record. Called on the primary of `view`. Only one change runs at a time.
+   */
   commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
     if (this.change !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
@@ -86,7 +88,7 @@ export class SharedRecord {
     });
   }
 
-  /** A full log drops the proposal, so the caller must repeat it. */
+  /** Proposes a log entry for the cluster record. A full log drops it, so the caller must repeat it. */
   propose(entry: Partial<RecordEntry>): void {
     this.ports.plane.propose(entryKinds.safety, pack({ ...emptyRecord, ...entry }));
   }
@@ -97,8 +99,8 @@ export class SharedRecord {
   }
 
   /**
-   * Records a shape learnt from a member whose connection is refused because the shapes differ. Such a member
-   * cannot send its record in a control message.
+   * Records a change of virtual hardware, learnt from a member that is refused because its hardware differs.
+   * Such a member cannot send its record in a control message.
    */
   adoptShape(shape: ShapeOrder): void {
     this.learn({ ...emptyRecord, shape });

@@ -1,7 +1,7 @@
 /**
- * Drives all sessions of a replica. The pure cores in src/transfer decide. The driver carries out the steps
- * that all kinds of session share, and passes the rest to the `*-steps.ts` of the kind. The result of an
- * asynchronous step returns to the cores as an `Answer` with the session's id.
+ * Drives all sessions (resyncs and verifications) of a replica. The pure cores in src/transfer decide. The
+ * driver carries out the steps that all kinds of session share, and passes the rest to the `*-steps.ts` of
+ * the kind. The result of an asynchronous step returns to the cores as an `Answer` with the session's id.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { SessionQueue } from '../../backups/session-queue.js';
@@ -192,8 +192,8 @@ export class SessionDriver implements SessionContext {
   }
 
   /**
-   * Returns how long a session has been waiting for its lane to open; 0: none is waiting. Call it on every
-   * tick.
+   * Returns how long a session has been waiting for its slot in the data plane to open; 0: none is waiting.
+   * Call it on every tick.
    */
   openingMs(now: Milliseconds): Milliseconds {
     const { source, target } = this.cores;
@@ -214,7 +214,8 @@ export class SessionDriver implements SessionContext {
     const now = this.ports.now();
     const { view, peers } = facts;
     const runs = keeper.runs && this.exclusive === null;
-    // A passive guest has no mark, and must not replace a marked guest (src/guest/adoption.ts).
+    // A passive guest is not marked as having the VM's state, and must not replace a guest that is
+    // (src/guest/adoption.ts).
     const canBeSource = facts.leads && runs && !keeper.has('passive');
     const suspected = keeper.has('suspected');
     // Release the callers that wait for a resync: no other replica knows of their requests.
@@ -273,7 +274,7 @@ export class SessionDriver implements SessionContext {
   }
 
   onPlaneEvent(event: TransferPlaneEvent): void {
-    // The data plane has lost track of the dirty pages, so the common bases are void.
+    // The data plane has lost track of the dirty pages, so no resync can start from an earlier checkpoint.
     if (event.type === 'transfer-failed' && event.code === 'PAGE_SET') this.ports.queue.bases.clear();
     for (const steps of [this.lastSync, this.source, this.target]) steps?.observe(event);
     const answer = answerOf(event);

@@ -1,4 +1,4 @@
-/** Carries out the steps of a last sync (src/transfer/last-sync.ts). */
+/** Carries out the steps of the final disk resync after a shutdown (src/transfer/last-sync.ts). */
 import type { NodeId } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
 import type { DiskGenerations } from '../../guest/generations.js';
@@ -34,11 +34,15 @@ export class LastSyncSteps {
     this.generations = generations;
   }
 
-  /** Implements `TargetSetting.lastSyncBase`. */
+  /**
+   * Returns the newest disk generation that this target shares with the source; 0: refuse the source's offer;
+   * null: ignore the offer until it is repeated.
+   */
   baseFor(source: NodeId, { sizes, lineage }: MessageOf<'last-sync'>): number | null {
     const { keeper, guest } = this.ports;
     const { phase } = keeper.state;
-    // The local log may not have delivered the halt entry yet, so let the source repeat its offer.
+    // The local log may not have delivered the entry that halts the VM yet, so let the source repeat its
+    // offer.
     if (source !== this.ports.primary() || (phase !== 'absent' && phase !== 'quarantined')) return null;
     const fits =
       phase === 'absent' && this.disks.content === 'whole' && sizes.join() === sizesOf(guest).join();

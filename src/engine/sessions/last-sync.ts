@@ -1,7 +1,8 @@
 /**
- * The last sync of the disks. A guest's writes during its shutdown reach no client, so no checkpoint has to
- * carry them. After a halt, the primary therefore sends each backup in turn what its disks lack. It then
- * lists the synced members in an in-sync entry, and any of them can boot the VM (src/guest/bootable-set.ts).
+ * The last sync: the final resync of the disks after the guest has shut down. A guest's writes during its
+ * shutdown reach no client, so no checkpoint has to carry them. After a halt, the primary therefore sends
+ * each backup in turn what its disks lack. It then lists the synced members in a log entry for the in-sync
+ * set, and any of them can boot the VM (src/guest/bootable-set.ts).
  *
  * Each backup gets one session (src/transfer/last-sync.ts). All sessions share one time limit, because a
  * reboot waits for them.
@@ -33,7 +34,7 @@ interface Run {
    */
   readonly tried: NodeId[];
   readonly synced: NodeId[];
-  /** When the in-sync entry was proposed; null: not yet. */
+  /** When the log entry that lists the synced members was proposed; null: not yet. */
   proposedAt: Milliseconds | null;
 }
 
@@ -59,12 +60,15 @@ export class LastSync {
     this.generations = generations;
   }
 
-  /** Whether a last sync is running. Meanwhile the VM must not boot, and its replicas should not stop. */
+  /**
+   * Whether the final disk resync after a shutdown is running. Meanwhile the VM must not boot, and its
+   * replicas should not stop.
+   */
   get running(): boolean {
     return this.run !== null;
   }
 
-  /** Starts the last sync. Called when the log delivers a halt entry that this replica proposed. */
+  /** Starts the final disk resync. Called when the log delivers this replica's entry that halts the VM. */
   halted(view: View, haltOp: Op): void {
     if (this.run !== null || !this.ports.disks.servesIn(view)) return;
     this.run = { view, haltOp, since: this.ports.now(), tried: [], synced: [], proposedAt: null };
@@ -90,7 +94,7 @@ export class LastSync {
     const session = transfer.find('last-sync', 'source');
     if (session !== null)
       return transfer.answer(session.id, { type: 'poll', viable: roster.isReachable(session.peer) });
-    // Wait for the guest's queue: its last writes are known only once QEMU has exited.
+    // Wait for pending commands to the guest: its last writes are known only once QEMU has exited.
     if (transfer.active) return;
     const next = this.candidates(leading).find(({ node }) => !run.tried.includes(node));
     if (next === undefined || this.generations.lineage.length === 0) return this.propose(run, now);
@@ -103,7 +107,7 @@ export class LastSync {
     this.run?.synced.push(peer);
   }
 
-  /** Called when the log delivers a vm-boot entry. A last sync to this replica is no longer viable then. */
+  /** Called when the log delivers a `vm-boot` entry. A post-shutdown resync to this replica must then end. */
   booted(): void {
     this.pollTarget(() => false);
   }
@@ -114,7 +118,9 @@ export class LastSync {
     if (session !== null) transfer.answer(session.id, { type: 'poll', viable: isViable(session.peer) });
   }
 
-  /** Returns the backups to sync. Bootable members come first, because they lack the least. */
+  /**
+   * Returns the backups to sync. Those whose disks may already boot the VM come first: they lack the least.
+   */
   private candidates({ survey, progress }: LeadingFacts): RankedMember[] {
     const isBootable = ({ node }: RankedMember): number =>
       Number(this.ports.roster.bootable.current.members.includes(node));
@@ -134,7 +140,7 @@ export class LastSync {
   private propose(run: Run, now: Milliseconds): void {
     this.ports.transfer.abort('last-sync', 'source', 'it takes too long');
     const { members: earlier } = this.ports.roster.bootable.current;
-    // Even if no backup was synced, the bootable members need the entry to learn that the VM is off.
+    // Even if no backup was synced, the bootable members need a log entry to learn that the VM is off.
     if (run.synced.length === 0 && earlier.length === 0) return this.finish();
     const { self, members: voters } = this.options.core;
     // Bootable members that lack the last writes still have everything that clients saw acknowledged. They

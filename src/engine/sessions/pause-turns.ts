@@ -1,12 +1,12 @@
 /**
- * Serialises the pauses of concurrent sessions. Only one session at a time may be between proposing its
- * vm-sync and resuming the guest.
+ * Serialises the pauses of concurrent sessions. Only one session at a time may be between proposing the
+ * `vm-sync` log entry that pauses the guest, and resuming it.
  */
 import type { SessionId } from '../../wire/transfer-messages.js';
 
 export class PauseTurns {
   private readonly begin: (session: SessionId) => void;
-  /** The waiting sessions, in order. The first one has the turn. */
+  /** The waiting sessions, in order. Only the first one may pause the guest. */
   private queue: SessionId[] = [];
 
   constructor(begin: (session: SessionId) => void) {

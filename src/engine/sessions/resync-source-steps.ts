@@ -150,7 +150,8 @@ export class ResyncSourceSteps {
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     if (record.continues !== true) this.waiters.notify(record);
     if (record.ok) this.ports.resynced(record);
-    // A failure before the vm-sync leaves the common base valid, since dirty tracking restarts only there.
+    // Dirty tracking restarts only when the guest pauses at the `vm-sync` log entry, so an earlier failure
+    // leaves the last checkpoint shared with the peer valid.
     else if (record.op !== 0) {
       this.ports.queue.bases.delete(record.peer);
       this.ports.plane.transferForget(record.peer);

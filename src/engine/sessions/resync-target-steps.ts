@@ -23,9 +23,9 @@ export class ResyncTargetSteps {
   readonly passive: PassiveGuest;
   private readonly driver: SessionContext;
   private readonly ports: SessionPorts;
-  /** The guest was running before the session, so its rings hold frames from before the checkpoint. */
+  /** The guest was running before the session, so its NIC rings hold frames from before the checkpoint. */
   private kept = false;
-  /** The result of `imagesHaveRoom` before the session staged anything. */
+  /** Whether the image volumes of both sides had free space before the session staged anything. */
   private hadRoom = false;
   /**
    * The `ramPath`, which identifies a QEMU process, of the guest whose image may have had a writeback error.
@@ -36,10 +36,12 @@ export class ResyncTargetSteps {
   private arrived = { op: 0, bootOp: 0, atomic: false };
   /**
    * When the session last made progress. This approximates the source's pause, because the last round
-   * directly follows the vm-sync.
+   * directly follows the `vm-sync` log entry at which the source pauses.
    */
   private progressAt: Milliseconds = Infinity;
-  /** The newest vm-sync entry, and when the log delivered it. Its source paused at about that time. */
+  /**
+   * The newest `vm-sync` log entry, and when it was delivered. The resync's source paused at about that time.
+   */
   private lastVmSync: { readonly op: Op; readonly at: Milliseconds } | null = null;
 
   constructor(driver: SessionContext, ports: SessionPorts) {
@@ -48,7 +50,7 @@ export class ResyncTargetSteps {
     this.passive = new PassiveGuest(driver.options.files.state, ports);
   }
 
-  /** Whether a resync has just failed to write, or `cannotFlush` holds. The next offer waits meanwhile. */
+  /** Whether a resync has just failed to write, or `cannotFlush` holds. The next resync waits meanwhile. */
   get stalled(): boolean {
     return this.ports.now() < this.stalledUntil || this.cannotFlush;
   }
@@ -63,7 +65,8 @@ export class ResyncTargetSteps {
   }
 
   /**
-   * Called when the data plane retries a disk write. `disk-stalled` is cleared once the checkpoint is loaded.
+   * Called when the data plane retries a disk write. The guest's flag `disk-stalled` is cleared once the
+   * checkpoint is loaded.
    */
   onWriteRetried(why: string): void {
     if (!refusedForRoom.test(why)) this.unflushable = this.ports.guest?.ramPath ?? null;
@@ -75,7 +78,7 @@ export class ResyncTargetSteps {
   }
 
   /**
-   * Called when the log delivers a vm-boot entry. Returns whether the running resync brings a state that is
+   * Called when the log delivers a `vm-boot` entry. Returns whether the running resync brings a state that is
    * newer than that boot.
    */
   onVmBoot(op: Op): boolean {
@@ -122,7 +125,8 @@ export class ResyncTargetSteps {
       case 'quarantined':
         return 'frozen';
       case 'running':
-        // A primary with a newer release knows of the reservation, and offers only resyncs that cannot wait.
+        // A primary with a newer release knows that this member is reserved for planned work, and offers only
+        // resyncs that cannot wait.
         return keeper.has('reserved') && this.ports.protocolOf(source) < verdictProtocol ? 'busy' : 'live';
       case 'absent':
       case 'adopted':
@@ -219,8 +223,8 @@ export class ResyncTargetSteps {
     // The commands are issued together, since the guest executes them in order.
     await Promise.all([
       this.kept ? guest.restartRings() : null,
-      // From here on, changes are tracked against the new common base. That includes the pages that KVM
-      // writes during the load.
+      // From here on, changes are tracked against this checkpoint, which both sides now share. That includes
+      // the pages that KVM writes during the load.
       queue.collect(guest, 0),
       guest.loadState(state),
     ]);
@@ -235,12 +239,15 @@ export class ResyncTargetSteps {
     return null;
   }
 
-  /** Resumes the guest, or leaves it passive. Called once the source's flows and rings are installed. */
+  /**
+   * Resumes the guest, or leaves it passive. Called once the source's TCP state and NIC rings are installed.
+   */
   private async resume(guest: GuestRunner, status: TargetStatus): Promise<Answer> {
     const { keeper, queue, disks } = this.ports;
     const { op, bootOp } = this.arrived;
     const deliveredAt = this.lastVmSync?.op === op ? this.lastVmSync.at : this.ports.now();
-    // A kept guest reaches the vm-sync only after the whole checkpoint has arrived, so use the earlier time.
+    // Estimate when the source paused. If the old guest was kept, the `vm-sync` log entry is delivered only
+    // after the whole checkpoint has arrived, so use the earlier time.
     const since = Math.min(deliveredAt, this.progressAt);
     const passive = status.offer.stream?.passive ?? false;
     await disks?.markInSync(

@@ -64,7 +64,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
   /** Called when a resync from this replica has succeeded. */
   resynced(record: TransferRecord): void;
   now(): Milliseconds;
-  /** Called when a last sync has brought the peer's disks up to date. */
+  /** Called when the final resync after a shutdown has brought the peer's disks up to date. */
   disksSynced(peer: NodeId): void;
 }
 

@@ -30,7 +30,7 @@ export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'prot
 export class Adoption {
   private readonly options: EngineOptions;
   private readonly ports: AdoptionPorts;
-  /** The newest view for which the log has delivered an in-sync entry. */
+  /** The newest view for which the log has delivered an entry for the in-sync set. */
   private servedView: View = 0;
   /** The view of the last proposal, and when to repeat it. A proposal may be dropped. */
   private proposed = { view: 0, againAt: 0 };
@@ -53,8 +53,8 @@ export class Adoption {
   }
 
   /**
-   * Handles a committed in-sync entry. `leads`: this replica proposed it. Returns whether the entry defines
-   * the in-sync set, and is not just a claim to serve.
+   * Handles a committed log entry for the in-sync set. `leads`: this replica proposed it. Returns whether the
+   * entry defines that set, and does not merely record that its primary is about to serve.
    */
   onEntry({ op, view, payload }: Extract<PlaneEvent, { type: 'control' }>, leads: boolean): boolean {
     const { keeper } = this.ports;
@@ -66,8 +66,8 @@ export class Adoption {
   }
 
   /**
-   * Proposes that the adopted guest resume, or drops it. Called on a primary whose adopted guest is the best
-   * one.
+   * Proposes that the guest adopted from the previous daemon resume, or drops it. Called on a primary when no
+   * member has a better guest.
    */
   resume(facts: LeadingFacts): void {
     const { keeper } = this.ports;
@@ -80,8 +80,8 @@ export class Adoption {
   /**
    * Returns whether the guest may serve. Called on a primary whose guest is the VM.
    *
-   * An adopted guest skips the log. So a guest is marked only once it has `caughtUp` with the input of
-   * earlier views, which clients may have seen acknowledged.
+   * A guest adopted after a daemon restart skips the log. So a guest is marked as adoptable only once it has
+   * `caughtUp` with the input of earlier views, which clients may have seen acknowledged.
    */
   serve(facts: LeadingFacts, caughtUp: boolean): boolean {
     const { keeper } = this.ports;
@@ -101,14 +101,17 @@ export class Adoption {
   }
 
   /**
-   * Whether guests may serve without a claim in the log. If output is not held, a member with an older
-   * release serves without any entry, so a mark proves nothing.
+   * Whether guests may serve without a log entry that announces it. If output is not held, a member with an
+   * older release serves without any entry, so a guest's adoption mark does not prove that it has the newest
+   * state.
    */
   private get mayServeUnclaimed(): boolean {
     return !this.options.holdsAllOutput && !this.allKnowClaims([...this.ports.peers.connected]);
   }
 
-  /** Whether a member with an older release may have served, without an entry, while this member was down. */
+  /**
+   * Whether a member with an older release may have served, unrecorded in the log, while this one was down.
+   */
   private isOvertaken({ view }: GuestMark): boolean {
     const { disks } = this.ports;
     return this.mayServeUnclaimed || (!this.options.holdsAllOutput && (disks?.note.servedView ?? 0) > view);

@@ -1,6 +1,6 @@
 /**
- * Carries out the succession (src/guest/succession.ts) on a primary. Proposes cold boots, admits input, and
- * applies an operator's decision to discard state.
+ * Carries out a primary's decision about where the VM continues (src/guest/succession.ts). Proposes cold
+ * boots, admits input, and applies an operator's decision to discard state.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bootModes, BootBackOff, decideBoot } from '../../guest/boot-policy.js';
@@ -16,9 +16,9 @@ import type { Roster, Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
 
-/** In the second byte of a vm-boot entry: an operator has discarded guests that may still have existed. */
+/** In the second byte of a `vm-boot` log entry: an operator has discarded guests that may still exist. */
 const byOperator = 1;
-/** A wait that is shorter than this is not logged. */
+/** A wait for absent members that is shorter than this is not logged. */
 const briefMs = 1000;
 
 export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
@@ -52,7 +52,7 @@ export class Boots {
   private readonly options: EngineOptions;
   private readonly ports: BootsPorts;
   private waiting: (BootWait & { readonly logged: boolean }) | null = null;
-  /** When a vm-boot entry was proposed that the log has not delivered yet; null: none is pending. */
+  /** When a `vm-boot` entry was proposed that the log has not delivered yet; null: none is pending. */
   private proposedAt: Milliseconds | null = null;
   private quorumReadyAt: Milliseconds | null = null;
   /** The reason for the next boot; null: it is only known that no guest is left. */
@@ -75,7 +75,7 @@ export class Boots {
     this.starting = false;
   }
 
-  /** Handles a committed vm-boot entry. `leads`: this replica proposed it. */
+  /** Handles a committed `vm-boot` log entry. `leads`: this replica proposed it. */
   booted(payload: Uint8Array, leads: boolean, now: Milliseconds): void {
     if (leads) this.ports.announce({ type: 'boot', reason: this.reason ?? 'no guest is left' });
     if (this.ports.keeper.runs && payload[1] === byOperator)
@@ -203,8 +203,9 @@ export class Boots {
   }
 
   /**
-   * Detects a dropped vm-boot proposal, so that it is repeated. A full log drops proposals silently. The sign
-   * is that the log has delivered all its entries, and the vm-boot was not among them.
+   * Detects that a proposed `vm-boot` log entry was dropped, so that it is repeated. A full log drops
+   * proposals silently. The sign is that the log has delivered all its entries, and that one was not among
+   * them.
    */
   private noticeLostBoot({ deliveredOp, lastOp }: PlaneProgress, now: Milliseconds): void {
     if (this.proposedAt === null || deliveredOp < lastOp) return;

@@ -24,7 +24,7 @@ type Outcome = 'loaded' | 'failed' | 'inconclusive';
 export class CheckpointTest {
   private readonly stateFile: string;
   private readonly ports: CheckpointTestPorts;
-  /** The `syncOp` of the guest whose last test failed; null: the last test passed. */
+  /** The checkpoint op (`syncOp`) of the guest whose last test load failed; null: the last test passed. */
   private failedFor: number | null = null;
 
   constructor(stateFile: string, ports: CheckpointTestPorts) {
@@ -37,12 +37,12 @@ export class CheckpointTest {
     return keeper.has('passive') && keeper.summary.syncOp === this.failedFor;
   }
 
-  /** Carries a failed test over to `op`. Called before the guest's `syncOp` becomes `op` without a load. */
+  /** Keeps a failed test load in force when the guest follows a new primary from `op` without a resync. */
   onContinued(op: number): void {
     if (this.hasFailed) this.failedFor = op;
   }
 
-  /** Runs the test. The promise never rejects. undefined: there is nothing to test. */
+  /** Test-loads the checkpoint. The promise never rejects. undefined: there is nothing to test. */
   run(): Promise<void> | undefined {
     if (!this.isPossible()) return undefined;
     return new Promise((resolve) => this.ports.queue.enqueue((guest) => this.test(guest).finally(resolve)));
@@ -53,8 +53,8 @@ export class CheckpointTest {
   }
 
   /**
-   * Makes up to two attempts. Only the second may delay output, and only if the guest dirties memory very
-   * fast.
+   * Makes up to two attempts to load the checkpoint. Only the second may delay output, and only if the guest
+   * dirties memory very fast.
    */
   private async test(guest: GuestRunner): Promise<void> {
     for (const patient of [false, true]) {
@@ -71,7 +71,7 @@ export class CheckpointTest {
     const { stream } = this.ports.queue;
     let isConclusive = true;
     try {
-      // If no epoch has arrived yet, the checkpoint is the one that the resync has already loaded.
+      // If no checkpoint has been streamed yet, the newest is the one that the resync has already loaded.
       if (!(await stream.hold(patient))) return 'loaded';
       await guest.testState(this.stateFile).finally(async () => {
         isConclusive = await stream.release();

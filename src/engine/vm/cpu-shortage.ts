@@ -7,11 +7,11 @@ import { bounds } from '../../lib/bounds.js';
 import type { Scheduler, Starvation } from '../../ports/scheduler.js';
 
 export class CpuShortage {
-  /** True from the first high sample until `bounds.cpuCalmMs` after the last. */
+  /** True from the first sample with a long wait for a CPU until `bounds.cpuCalmMs` after the last. */
   isShort = false;
   /**
-   * The last high sample, once high samples have added up to `bounds.cpuShortageMs`. null: there is no
-   * shortage to report to an operator.
+   * The share of time spent waiting for a CPU in the last high sample, once high samples have added up to
+   * `bounds.cpuShortageMs`. null: there is no shortage to report to an operator.
    */
   lastingPercent: number | null = null;
   private readonly scheduler: Scheduler | undefined;

@@ -24,24 +24,24 @@ export class DiskMarks {
   }
 
   /**
-   * Returns the lineage of the disks. A primary (`leads`) first adds a generation for their current contents.
-   * Errors: those of `inQueue`.
+   * Returns the disks' past generations. A primary (`leads`) first adds a generation for their current
+   * contents. Errors: GUEST_WRONG_STATE, QMP_FAILED.
    */
   mark(leads: boolean): Promise<readonly Branch[]> {
     return this.inQueue(async (guest, generations) => {
       if (!leads) return generations.lineage;
       await this.collect(guest);
       generations.advance(this.ports.branchId());
-      // Collect again: the stream reports an extent only once between two collections, even if a new
-      // generation has begun.
+      // Collect again: the checkpoint stream reports an extent only once between two collections, even if a
+      // new generation has begun.
       await this.collect(guest);
       return generations.lineage;
     });
   }
 
   /**
-   * Returns the disks' history, including every write that the guest has completed. Errors: those of
-   * `inQueue`.
+   * Returns the disks' history, including every write that the guest has completed. Errors:
+   * GUEST_WRONG_STATE, QMP_FAILED.
    */
   history(since: number): Promise<DiskHistory> {
     return this.inQueue(async (guest, generations) => {

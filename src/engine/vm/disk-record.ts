@@ -32,7 +32,7 @@ export interface DiskRecordOptions {
 
 export interface DiskRecordPorts extends StoreJobPorts {
   readonly peers: Pick<Peers, 'reports' | 'report'>;
-  /** Called when the note has changed in a way that the other members must learn of. */
+  /** Called when the other members must learn of a change in who served last, or in the disks' state. */
   sendReport(): void;
 }
 
@@ -41,9 +41,12 @@ export class DiskRecord {
   private readonly notes: DiskNotes;
   private readonly ports: DiskRecordPorts;
   private readonly job: StoreJob;
-  /** The note with all changes, stored or not. `servedOp` changes too often to be written each time. */
+  /**
+   * The disk note (which member served last, and what the local disks hold) with all changes, stored or not.
+   * `servedOp` changes too often to be written each time.
+   */
   private latest: DiskNote;
-  /** The note that is reported to the other members. */
+  /** Which member served last, and what the local disks hold, as reported to the other members. */
   private current: DiskNote;
   /** Counts the changes that need storing (`made`), and those that are on disk (`stored`). */
   private readonly changes = { made: 0, stored: 0 };
@@ -67,8 +70,8 @@ export class DiskRecord {
   }
 
   /**
-   * The content that is reported to other members. It is `partial` during an apply, so that the VM never
-   * boots from disks that are being written.
+   * The state of the disks as reported to other members. It is `partial` while staged pages are applied, so
+   * that the VM never boots from disks that are being written.
    */
   get content(): DiskContent {
     return this.applying ? 'partial' : this.note.content;
@@ -82,7 +85,7 @@ export class DiskRecord {
     return this.notes.crashRecord.intents;
   }
 
-  /** Merges the disk note in a peer's report into the local note. */
+  /** Merges a peer's record of which member served last, and up to which op, into the local one. */
   onReport(report: GuestReport): void {
     const { self, recoveredOp } = this.options;
     const before = this.latest;
@@ -94,7 +97,7 @@ export class DiskRecord {
     else this.write(note);
   }
 
-  /** Records this member as the server of `view`. Called on its primary, before the guest serves. */
+  /** Records that this member's guest serves in `view`. Called on its primary, before the guest serves. */
   claim(view: View): void {
     if (this.servesIn(view, this.latest) || this.latest.servedView > view) return;
     const served = { ...this.nextTerm(view), server: this.options.self, chosen: false };
@@ -103,15 +106,16 @@ export class DiskRecord {
   }
 
   /**
-   * Records that this member has served up to `op`, without writing the note. Its log is on disk up to `op`,
-   * and would prove that after a crash.
+   * Records that this member has served up to `op`, in memory only. Its log is on disk up to `op`, and would
+   * prove that after a crash.
    */
   served(view: View, op: Op): void {
     if (this.isProgress(view, op)) this.advance(op);
   }
 
   /**
-   * Like `served`, but writes the note. With `durability: memory`, only the note can prove it after a crash.
+   * Stores on disk that this member has served up to `op`. With `durability: memory`, the log cannot prove
+   * that after a crash.
    */
   noteServed(view: View, op: Op): void {
     if (this.isProgress(view, op)) this.write({ servedOp: op });
@@ -122,7 +126,7 @@ export class DiskRecord {
     return this.servesIn(view) && this.isOnMajority();
   }
 
-  /** Whether a majority has stored this replica's note, not counting the member `without`. */
+  /** Whether a majority has stored this replica's record of who served last, not counting `without`. */
   isOnMajority(without?: NodeId): boolean {
     const { members } = this.options;
     const same = [...this.ports.peers.reports].filter(
@@ -143,7 +147,7 @@ export class DiskRecord {
     if (this.job.failing) return 'the choice cannot be stored';
     const choice = { ...this.nextTerm(view), server, chosen: true };
     // Report the choice before it is stored, or the VM could boot from other disks meanwhile. That is safe,
-    // because no guest serves before a later note is stored.
+    // because no guest serves before a later record of who serves is stored.
     this.current = { ...note, ...choice };
     this.write(choice);
     this.ports.sendReport();
@@ -174,14 +178,14 @@ export class DiskRecord {
 
   /**
    * Called before staged pages are applied to the disks. `atomic`: a power failure cannot leave them torn.
-   * Resolves to false as `beginInitialSync` does.
+   * Resolves to false if the disks must first be marked as partial, and that mark cannot be stored.
    */
   async beginApply(atomic: boolean): Promise<boolean> {
     this.applying = atomic;
     return (atomic && this.latest.content !== 'partial') || this.markPartial();
   }
 
-  /** Ends an atomic apply, and has no effect otherwise. An aborted apply leaves the disks inconsistent. */
+  /** Ends an atomic apply of staged pages, if one is running. An abort leaves the disks inconsistent. */
   endApply(complete: boolean): void {
     if (complete) this.applying = false;
     else if (this.applying) this.invalidate();
@@ -191,8 +195,8 @@ export class DiskRecord {
    * Records that the disks are in sync with the primary's, and fsynced. `comparedAll`: the resync compared
    * the entire disks, not only the extents that were known to have changed.
    *
-   * Resolves to whether the stored note allows a boot from these disks. Usually it did before, and then this
-   * does not wait for the write.
+   * Resolves to whether the stored record of the disks' state allows a boot from these disks. Usually it did
+   * before, and then this does not wait for the write.
    */
   async markInSync(comparedAll = false): Promise<boolean> {
     const now = this.notes.now();
@@ -210,8 +214,8 @@ export class DiskRecord {
   }
 
   /**
-   * Rewrites the note periodically, so that an image modified much later than its note can be recognised as
-   * replaced from outside.
+   * Rewrites the record of the disks' state periodically, so that an image modified much later than that
+   * record can be recognised as replaced from outside.
    * `inSync`: the local guest has all state that clients have seen.
    * `commitOp`: the op up to which the in-sync set of `view` has the log.
    */
@@ -236,7 +240,7 @@ export class DiskRecord {
     this.notes.beat(this.note, writes);
   }
 
-  /** Stores the note and the disks' history, at a clean stop. `history` is null on a witness. */
+  /** Stores the disks' state and change history, at a clean stop. `history` is null on a witness. */
   async seal(history: DiskHistory | null): Promise<void> {
     await this.job.idle();
     try {
@@ -272,8 +276,8 @@ export class DiskRecord {
   }
 
   /**
-   * Stores that the disks are partial. If that fails, the caller writes nothing to them, so the note's
-   * previous content is restored.
+   * Stores that the disks are partial. If that fails, the caller writes nothing to them, so their previous
+   * state is recorded again.
    */
   private async markPartial(): Promise<boolean> {
     const { content } = this.latest;
@@ -292,10 +296,7 @@ export class DiskRecord {
     return this.changes.stored >= made;
   }
 
-  /**
-   * Updates `servedOp` in memory only. Progress within a term of service that is already stored needs no
-   * write.
-   */
+  /** Updates `servedOp` in memory only. Once a member is recorded as serving, its progress needs no write. */
   private advance(servedOp: Op): void {
     this.latest = { ...this.latest, servedOp };
     if (compareTerms(this.latest, this.current) === 0) this.current = { ...this.current, servedOp };
@@ -324,7 +325,10 @@ export class DiskRecord {
   }
 }
 
-/** Adds the defects of the second note to `note`. A defect of the disks takes effect before it is stored. */
+/**
+ * Copies into `note` any finding that the disks are unusable or behind. Such a finding takes effect before it
+ * is stored.
+ */
 function withDefectsOf(note: DiskNote, { content, behind }: DiskNote): DiskNote {
   return { ...note, ...(content !== 'whole' && { content }), ...(behind === true && { behind }) };
 }

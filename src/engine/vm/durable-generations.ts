@@ -27,9 +27,9 @@ export class DurableGenerations {
   private knownUntil: Milliseconds;
   /** A QEMU process has made writes that it has not reported. */
   private hasGap: boolean;
-  /** A snapshot that is stored once the images contain all writes that it lists. */
+  /** A snapshot of the disk generations, which is stored once the images contain all writes that it lists. */
   private waiting: Snapshot | null = null;
-  /** The snapshot that the crash record holds, or may hold if its write failed. */
+  /** The snapshot of the generations that is stored for crash recovery, or may be if its write failed. */
   private stored: Snapshot | null = null;
   private isStoring = false;
   private isDropping = false;
@@ -55,8 +55,8 @@ export class DurableGenerations {
   }
 
   /**
-   * Adds the unreported writes from the write intents. The QEMU that made them must have exited, or be
-   * paused.
+   * Adds the unreported writes from the write intents (extents recorded before each write). The QEMU that
+   * made them must have exited, or be paused.
    */
   closeGap(): void {
     const { generations } = this;
@@ -76,7 +76,10 @@ export class DurableGenerations {
     this.waiting = null;
   }
 
-  /** `isConsistent`: the disks are consistent. `writtenUntil`: see `StreamProgress.writtenUntil`. */
+  /**
+   * `isConsistent`: the disks are consistent. `writtenUntil`: the images contain every streamed checkpoint
+   * that was reported before this time.
+   */
   tick(now: Milliseconds, isConsistent: boolean, writtenUntil: Milliseconds): void {
     const { stored, waiting } = this;
     const isCurrent = ({ history }: Snapshot): boolean =>

@@ -1,4 +1,4 @@
-/** Connects the health core (src/health/core.ts) to the detectors, the guest and consensus. */
+/** The guard: connects the health core (src/health/core.ts) to the detectors, the guest and consensus. */
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import type { Observation } from '../../guard/types.js';
 import { HealthCore } from '../../health/core.js';
@@ -20,7 +20,7 @@ import { successors } from './roster.js';
 import type { Survey } from './roster.js';
 import type { EngineGuardOptions, EngineOptions, EnginePorts } from '../types.js';
 
-/** Options that disable the guard's detectors. */
+/** Options that disable the detection of host and service faults. */
 export const unguarded: EngineGuardOptions = {
   correctedMax: Infinity,
   correctedWindowMs: 1,
@@ -34,7 +34,7 @@ export const unguarded: EngineGuardOptions = {
   logSlowMs: Infinity,
 };
 
-/** A member with one of these conditions delays its candidacy, so that other members are elected first. */
+/** A member whose guest has one of these status flags delays its candidacy, so others are elected first. */
 const delayingConditions: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
 export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
@@ -47,7 +47,7 @@ export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided
   >;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
-  /** Surveys the cluster, which calls `Guard.surveyed`. */
+  /** Takes a new snapshot of all members' state, and passes it to `Guard.surveyed`. */
   survey(): void;
   step(event: Event): void;
   /** Transfers leadership to the member. Resolves to whether that member now leads. */
@@ -225,9 +225,10 @@ export class Guard {
     // A backup that gets no input has only the primary's open requests, as of its last checkpoint.
     const lacksInput = this.ports.keeper.has('passive') || (this.bypassesLog && progress.role !== 'leading');
     const silent = runs && !lacksInput && pendingMs >= this.options.silentMs;
-    // A guest whose response is late becomes `quiet`, which delays resyncs from it. That must not happen
-    // while its output is held: the output may be waiting for a resync, which would then wait for the guest.
-    // After `timeoutMs` only the health core's decision counts, because a request may need no response.
+    // A guest whose response is late gets the flag `quiet`, which delays resyncs from it. That must not
+    // happen while its output is held: the output may be waiting for a resync, which would then wait for the
+    // guest. After `timeoutMs` only the health core's decision counts, because a request may need no
+    // response.
     const timeoutMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const quiet = now - since >= this.options.muteMs && now - since < timeoutMs;
     this.ports.keeper.set('quiet', (quiet || this.core.mustNotSpread(now)) && heldSince === null);
@@ -291,7 +292,7 @@ export class Guard {
       keeper.send({ type: 'dropped' });
     }
     if (cause === 'DISK_FAILED') queue.generations?.forget();
-    // Bypass the guest's queue, which is blocked on this hung process.
+    // Bypass the guest's command queue, which is blocked on this hung process.
     if (cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE') void guest?.stop();
   }
 

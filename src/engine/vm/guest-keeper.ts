@@ -27,7 +27,7 @@ export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
   /** Called when the guest has stopped running because its kernel panicked or its watchdog expired. */
   panicked(reason: string): void;
   entered(phase: GuestPhase): void;
-  /** Requests a prompt tick, to report a condition that was set or cleared. */
+  /** Requests a prompt tick, to report a status flag of the guest that was set or cleared. */
   requestTick(): void;
 }
 
@@ -39,7 +39,7 @@ export class GuestKeeper {
   private readonly ports: GuestPorts;
   /** The number of the current hypervisor process. Late callbacks from an earlier process are ignored. */
   private process = 0;
-  /** The number of the process that is attached to the rings; null: none is. */
+  /** The number of the process that is attached to the data plane's NIC rings; null: none is. */
   private attached: number | null = null;
   private resumeAt: Milliseconds = Infinity;
 
@@ -150,7 +150,7 @@ export class GuestKeeper {
         if (process === this.process) handle(...args);
       };
     return {
-      // The rings are emptied only after the previous guest has detached from them.
+      // The NIC rings are emptied only after the previous guest has detached from them.
       onEmpty: (links) => this.ports.plane.expectGuest(links),
       onReady: current(() => this.send({ type: 'ready', bootOp })),
       onExit: current((reason) => this.send({ type: 'crashed', reason })),
@@ -245,7 +245,7 @@ export class GuestKeeper {
     this.holdsForRetries('disk-stalled');
   }
 
-  /** Sets a condition that expires unless a retry fails too. */
+  /** Sets a status flag of the guest for a fault. The flag expires unless a retry fails too. */
   private holdsForRetries(condition: GuestCondition): void {
     this.send({ type: 'condition', condition, until: this.ports.now() + lapseRetries * bounds.diskRetryMs });
   }

@@ -41,8 +41,8 @@ export const dirtyFiles = 2 * (lanes.length + 1);
 
 export class GuestQueue {
   /**
-   * Each peer's common base: the last vm-sync at which its guest equalled the local one. Every change since
-   * then is tracked.
+   * Each peer's common base: the op of the last checkpoint at which its guest equalled the local one. Every
+   * change since then is tracked.
    */
   readonly bases = new Map<NodeId, Op>();
   /** null: this member has no disks. */
@@ -105,15 +105,15 @@ export class GuestQueue {
   }
 
   /**
-   * Forgets all common bases, so that nothing is assumed about what any peer's memory shares with this
-   * guest's.
+   * Forgets the checkpoints shared with peers, so that nothing is assumed about what any peer's memory shares
+   * with this guest's.
    */
   forgetBases(): void {
     this.bases.clear();
     this.ports.plane.transferForget(null);
   }
 
-  /** Makes this epoch of the stream the common base with the peer, instead of a vm-sync. */
+  /** Makes the peer's next resync start from this streamed checkpoint, not from that of its last resync. */
   rebase(peer: NodeId, epoch: number): void {
     this.bases.delete(peer);
     this.ports.plane.transferRebase(peer, epoch);
@@ -203,8 +203,8 @@ export class GuestQueue {
       this.ports.plane.transferCollected(session, file);
       return pages;
     } catch (error) {
-      // QEMU may have cleared its log despite the error. These changes would then be lost, so all bases and
-      // generations are void.
+      // QEMU may have cleared its log despite the error. These changes would then be lost, so no resync can
+      // start from an earlier checkpoint or disk generation.
       this.generations?.forget();
       this.forgetBases();
       throw error;
@@ -251,7 +251,7 @@ export class GuestQueue {
 
   /**
    * Whether the dirty log must be on from the guest's first instruction. An unreplicated VM needs it only if
-   * it has a lineage, for incremental `falcon backup`.
+   * it has disk generations, for incremental `falcon backup`.
    */
   private get needsLog(): boolean {
     return this.generations !== null && (this.replicated() || this.generations.lineage.length > 0);
@@ -273,7 +273,7 @@ export class GuestQueue {
 
   /**
    * Runs `end`, which stops the current hypervisor process. If that process has crashed or hangs, the write
-   * intents bound the writes that it has not reported.
+   * intents (extents recorded before each write) bound the writes that it has not reported.
    */
   private async replace(guest: GuestRunner, end: () => Promise<void>): Promise<void> {
     await this.closeLog(guest, () => this.durable?.lostWrites());

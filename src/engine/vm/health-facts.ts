@@ -1,4 +1,6 @@
-/** Converts a survey and the detectors' findings into the input of the health core. */
+/**
+ * Converts a snapshot of all members' state and the detectors' findings into the input of the health core.
+ */
 import type { NodeId } from '../../consensus/types.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { isInSync } from '../../guest/rank.js';
@@ -14,13 +16,13 @@ const notServing: readonly GuestCondition[] = ['passive', 'stale', 'failing-over
 
 export interface Findings {
   readonly primary: NodeId | null;
-  /** See `Cluster.leads`. */
+  /** This member is the primary, and has read its log up to its view. */
   readonly leads: boolean;
   readonly gateOpen: boolean;
   readonly inputFillsLog: boolean;
   /** The targets of the resyncs that this member is sending. */
   readonly targets: readonly NodeId[];
-  /** See `Readiness.cut`. */
+  /** The members that do not count because of dead links to or from other members. */
   readonly cut: readonly NodeId[];
   /** Returns the members that receive clients' frames while `node` does not. */
   readonly receivingInstead: (node: NodeId) => readonly NodeId[];

@@ -58,7 +58,8 @@ interface Request {
   /** What the request last had to wait for; null: only for the log. */
   obstacle: string | null;
   /**
-   * For the removal of a voter: the remaining voters, and since when the verdict has also counted by them.
+   * For the removal of a voter: the remaining voters, and since when the reported fault tolerance has allowed
+   * for them.
    */
   staying: { readonly voters: readonly NodeId[]; readonly since: Milliseconds } | null;
 }
@@ -99,8 +100,8 @@ export class MemberChanges {
   }
 
   /**
-   * On a primary: returns the other sets of voters that the verdict must allow for during a change. null: all
-   * members use the same membership.
+   * On a primary: returns the other sets of voters that the reported fault tolerance must allow for during a
+   * change. null: all members use the same membership.
    */
   transition(progress: PlaneProgress): Transition | null {
     const { membership, peers } = this.ports;
@@ -163,9 +164,9 @@ export class MemberChanges {
   /**
    * Whether a majority of the voters that remain after a removal is alive.
    *
-   * Hosts may have died unnoticed while the verdict tolerated more failures than the remaining voters can. So
-   * the verdict is lowered first, and the removal then waits for new activity from a majority of those
-   * voters.
+   * Hosts may have died unnoticed while the primary reported more tolerated failures than the remaining
+   * voters allow. So that number is lowered first, and the removal then waits for new activity from a
+   * majority of those voters.
    */
   private restIsAlive(now: Milliseconds): boolean {
     const { request } = this;
@@ -222,8 +223,8 @@ export class MemberChanges {
     if (change.type === 'remove' && role === 'learner') return null;
     const verdict = this.ports.verdict(facts);
     if (!isRunning(verdict)) return 'the VM is not running';
-    // The disk note and the cluster record are stored on a majority, outside the log. Each majority must pass
-    // them on to the next.
+    // The record of which member served last and the cluster record are stored on a majority, outside the
+    // log. Each majority must pass them on to the next.
     if (disks?.isKnown(facts.view) === false) return 'no majority has noted whose disks are the newest';
     if (!record.isOnMajority) return 'no majority has stored the cluster record';
     if (change.type === 'promote') return null;

@@ -1,6 +1,6 @@
 /**
- * Handles resets, power-offs and shutdowns. The primary turns each into a halt entry, which stops the guests
- * of all members.
+ * Handles resets, power-offs and shutdowns. The primary turns each into a log entry that halts the VM, which
+ * stops the guests of all members.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { desiredIn } from '../../guest/record.js';
@@ -106,7 +106,7 @@ export class Power {
     this.ports.queue.enqueue((guest) => guest.powerButton());
   }
 
-  /** Handles a committed halt entry. `leads`: this replica proposed it. */
+  /** Handles a committed log entry that halts the VM. `leads`: this replica proposed it. */
   halted(op: Op, cause: HaltCause, view: View, leads: boolean): void {
     const { keeper, roster, boots } = this.ports;
     this.cause = cause;
@@ -151,7 +151,7 @@ export class Power {
     if (restart === 'reboot') this.press(facts.now);
     if (desired === 'down') this.shutDown(facts);
     // A primary that did not know of the power-off has booted the VM. A running VM is never stopped for that
-    // reason, so the record is corrected instead.
+    // reason, so the recorded power state is corrected instead.
     if (desired === 'stopped') this.propose(facts, { power: this.next(view, 'running', 0) });
   }
 

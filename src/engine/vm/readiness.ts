@@ -58,7 +58,8 @@ export function hasImageRoom({ faults }: Pick<HostReport, 'faults'>): boolean {
 }
 
 /**
- * Whether the member reads its taps. A stalled QEMU reports no beacon as missing, although it receives none.
+ * Whether the member reads its taps. A stalled QEMU reports no beacon (LAN probe frame) as missing, although
+ * it receives none.
  */
 function readsTaps(report: GuestReport): boolean {
   const faults = faultsOf(report);
@@ -79,7 +80,8 @@ export class Readiness {
   private readonly imageVolumes: RepeatedProbe<VolumeState>;
   private readonly checkpoint: RepeatedProbe<void>;
   /**
-   * The primary's fault for which the probes are being repeated, and since when; null: no recheck is pending.
+   * The primary's fault for which the health probes are being repeated, and since when; null: no recheck is
+   * pending.
    */
   private recheck: { readonly faultAt: number; readonly since: Milliseconds } | null = null;
   private recheckedFor = 0;

@@ -1,6 +1,6 @@
 /**
- * Sends this replica's report to the other members: at intervals, and at once after a change that they act
- * on.
+ * Sends this replica's status report (its guest, disks and faults) to the other members: at intervals, and at
+ * once after a change that they act on.
  */
 import type { Milliseconds } from '../../consensus/types.js';
 import type { DataPlane } from '../../ports/data-plane.js';

@@ -36,12 +36,15 @@ export interface RosterPorts {
   consensus(): Pick<CoreStatus, 'view' | 'recovering' | 'apart'>;
 }
 
-/** The cluster at one moment. */
+/** A snapshot of all members' state, as this replica knows it. */
 export interface Survey {
   readonly members: readonly RankedMember[];
   readonly own: RankedMember;
   readonly others: readonly RankedMember[];
-  /** `origin` and `succession` are authoritative only on a primary whose first entry is committed. */
+  /**
+   * Whose disks would boot (`origin`), and where the VM continues (`succession`). Both are authoritative only
+   * on a primary whose first entry is committed.
+   */
   readonly origin: DiskOrigin | null;
   readonly succession: Succession;
 }
@@ -168,7 +171,7 @@ export class Roster {
       if (node === self) return this.report(0, 0, consensus);
       return this.isReachable(node) ? (peers.reports.get(node) ?? null) : null;
     };
-    // Nothing relies on a learner, so a learner appears only in its own survey.
+    // Nothing relies on a learner, so a learner appears only in its own list of members.
     const members = (voters.includes(self) ? voters : [...voters, self]).map((node): RankedMember => {
       const report = reportOf(node);
       if (report !== null) this.countedAt.set(node, now);

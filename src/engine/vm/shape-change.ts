@@ -8,11 +8,11 @@ import type { View } from '../../wire/viewstamp.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 
 export class ShapeChange {
-  /** The shape that this process runs with; null: the VM has no virtual hardware. */
+  /** The virtual hardware that this process runs the VM with; null: the VM has none. */
   private readonly own: Shape | null;
   private readonly record: Pick<SharedRecord, 'current' | 'commit' | 'isStoredByMajority'>;
   private orders = 0;
-  /** The view in which this primary has proposed to apply the pending change. */
+  /** The view in which this primary has proposed to apply the pending hardware change. */
   private applyingIn: View | null = null;
   private replaced = false;
 
@@ -29,19 +29,19 @@ export class ShapeChange {
     return this.own && pendingShape(this.order, this.own.id);
   }
 
-  /** Stops all further decisions, because this process is about to restart with another shape. */
+  /** Stops all further decisions, because this process is about to restart with other virtual hardware. */
   retire(): void {
     this.replaced = true;
   }
 
-  /** Stages `next` for the next cold boot, on the primary of `view`. null cancels the pending change. */
+  /** On the primary of `view`: stages the hardware `next` for the next cold boot. null cancels a change. */
   stage(next: Shape | null, view: View): Promise<ChangeOutcome> {
     if (this.own === null || this.replaced || this.applyingIn === view) return Promise.resolve('busy');
     return this.commit(orderOf(this.order, this.own, next), view);
   }
 
   /**
-   * Called when the primary of `view` is about to boot the VM. Returns whether a shape change must come
+   * Called when the primary of `view` is about to boot the VM. Returns whether a hardware change must come
    * first.
    */
   precedesBoot(view: View): boolean {
@@ -50,7 +50,7 @@ export class ShapeChange {
     if (this.replaced) return true;
     const due = orderBeforeBoot(order, own);
     if (order === undefined || due === null) return false;
-    // Once a majority has stored the pending change, no later primary boots the old shape.
+    // Once a majority has stored the pending change, no later primary boots the old hardware.
     if (!record.isStoredByMajority({ shape: order })) return true;
     if (due.current.id !== own.id) this.applyingIn = view;
     void this.commit(due, view);

@@ -14,14 +14,14 @@ export class StreamCalls {
     this.plane = plane;
   }
 
-  /** Called when the local guest becomes the source of a stream, or becomes passive. */
+  /** Called when the local guest becomes the source of a checkpoint stream, or becomes passive. */
   begins(): void {
     this.used = true;
   }
 
   /**
-   * For a guest that is paused or gone: waits until the stream has stopped writing, and has reported its
-   * writes.
+   * For a guest that is paused or gone: waits until the checkpoint stream has stopped writing, and has
+   * reported its writes.
    */
   async quiesce(): Promise<void> {
     if (!this.used) return;
@@ -30,8 +30,8 @@ export class StreamCalls {
   }
 
   /**
-   * For a guest that is not passive: waits until the stream has reported the disk extents of every epoch so
-   * far. The stream continues.
+   * For a guest that is not passive: waits until the checkpoint stream has reported the disk extents of every
+   * checkpoint so far. The stream continues.
    */
   async flush(): Promise<void> {
     if (this.used) await this.ask(() => this.plane.streamSettle(false));
@@ -45,12 +45,12 @@ export class StreamCalls {
     return this.ask(() => this.plane.streamActivate());
   }
 
-  /** Holds the passive guest's memory at its newest epoch. Resolves to false if there is no epoch to hold. */
+  /** Holds the passive guest's memory at its newest checkpoint. Resolves to false if none was streamed. */
   async hold(patient: boolean): Promise<boolean> {
     return (await this.ask(() => this.plane.streamHold(patient))).at !== null;
   }
 
-  /** Ends the hold. Resolves to whether the memory was held without interruption. */
+  /** Lets checkpoints change the guest's memory again. Resolves to whether it was held throughout. */
   release(): Promise<boolean> {
     return this.ask(() => this.plane.streamRelease()).then(
       () => true,

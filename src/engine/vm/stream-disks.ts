@@ -1,7 +1,7 @@
 /**
  * Keeps the disk generations (src/guest/generations.ts) in step with the checkpoint stream. Every few seconds
- * an epoch is an anchor. The primary starts a generation at the anchor, and sends its lineage to the passive
- * backups.
+ * an epoch (one streamed checkpoint) is an anchor. The primary starts a generation at the anchor, and sends
+ * the list of its generations to the passive backups.
  */
 import type { NodeId } from '../../consensus/types.js';
 import { hasMember } from '../../guest/in-sync.js';
@@ -30,8 +30,8 @@ export class StreamDisks {
   private readonly ports: StreamDisksPorts;
   private collections = 0;
   /**
-   * The last anchor epoch (`reached`) and the primary's last anchor message (`named`). Either may arrive
-   * first.
+   * The last streamed checkpoint that starts a disk generation (`reached`), and the primary's last message
+   * that numbers such a generation (`named`). Either may arrive first.
    */
   private reached: (Reached & { readonly syncOp: number }) | null = null;
   private named: Anchor | null = null;
@@ -40,7 +40,7 @@ export class StreamDisks {
     this.ports = ports;
   }
 
-  /** Must also be called while the replica stops, because the generations are sealed then. */
+  /** Must also be called while the replica stops, because the disk generations are stored then. */
   onEvent(
     event: Exclude<StreamEvent, { type: 'epoch-continued' | 'epoch-devices-changed' | 'epoch-covers' }>,
   ): void {
@@ -73,8 +73,8 @@ export class StreamDisks {
       this.reached = { ...anchor, syncOp: keeper.summary.syncOp };
       return this.follow();
     }
-    // Skip this anchor after a collection of the dirty log, which may have reported writes from after the
-    // anchor.
+    // Start no disk generation at this checkpoint after a collection of the dirty log, which may have
+    // reported later writes.
     const disturbed = queue.collected !== this.collections;
     this.collections = queue.collected;
     if (disturbed || !generations.extend(() => this.ports.branchId())) return;

@@ -36,7 +36,10 @@ export class Voters {
     this.late = [];
   }
 
-  /** Returns the voters that do not count, with their lag. See `VoteLags.update`. */
+  /**
+   * Returns the voters that could not commit a new view promptly, with their lag. A lag of 0 means that the
+   * voter has yet to store the view's first entry.
+   */
   lagsOf({ now, progress, survey }: LeadingFacts): ReadonlyMap<NodeId, Milliseconds> {
     const voters = survey.members.flatMap(({ node, report }): Voter[] => {
       const storedOp = node === survey.own.node ? progress.durableOp : progress.acked[node];
