@@ -7,9 +7,12 @@
 
 #include <cerrno>
 #include <cstdio>
+#include <string>
+#include <utility>
 
 #include "log/wal.h"
 #include "os/unique_fd.h"
+#include "pages/direct_write.h"
 
 namespace falcon {
 namespace {
@@ -40,6 +43,14 @@ class PosixStorage final : public Storage {
     const ssize_t written =
         TEMP_FAILURE_RETRY(::pwrite(handle, data.data(), data.size(), static_cast<off_t>(offset)));
     return written < 0 ? -errno : written;
+  }
+
+  // O_DIRECT on the handle itself would also apply to the threads that read from it.
+  bool WriteUncached(Handle handle, std::span<const std::byte> blocks, uint64_t offset) override {
+    if (!AllowsDirectWrites(handle)) return false;
+    const std::string path = "/proc/self/fd/" + std::to_string(handle);
+    const UniqueFd direct(::open(path.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC));
+    return direct.valid() && std::cmp_equal(WriteAt(direct.get(), blocks, offset), blocks.size());
   }
 
   int64_t ReadAt(Handle handle, std::span<std::byte> into, uint64_t offset) override {

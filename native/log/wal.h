@@ -40,6 +40,11 @@ class Storage {
   virtual int Preallocate(Handle handle, uint64_t bytes) = 0;
   virtual int64_t WriteAt(Handle handle, std::span<const std::byte> data,
                           uint64_t offset) = 0;  // may be short
+  // Writes whole blocks past the page cache. False: any of them may be missing or torn.
+  virtual bool WriteUncached(Handle /*handle*/, std::span<const std::byte> /*blocks*/,
+                             uint64_t /*offset*/) {
+    return false;
+  }
   virtual int64_t ReadAt(Handle handle, std::span<std::byte> into,
                          uint64_t offset) = 0;              // may be short
   virtual int Force(Handle handle) = 0;                     // fdatasync

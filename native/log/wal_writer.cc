@@ -18,6 +18,7 @@ constexpr uint64_t kZeroAheadBytes = 128 << 10;
 // Larger batches gain less from zeroed blocks than writing the blocks twice costs.
 constexpr uint64_t kSmallBatchBytes = 8 << 10;
 constexpr uint64_t kSmallBatchesBeforeZeroing = 64;
+constexpr uint64_t kUncachedBatchBytes = 64 << 10;
 // Attempts to get a spare while one segment fills.
 constexpr uint64_t kSpareAttempts = 8;
 
@@ -195,7 +196,7 @@ Status WalWriter::WriteBatch() {
   BatchHeader header{};
   const size_t used = sizeof header + payload_bytes_;
   header.payload_bytes = static_cast<uint32_t>(payload_bytes_);
-  header.payload_checksum = Crc32c(std::span(staging_).subspan(sizeof header, payload_bytes_));
+  header.payload_checksum = Crc32c(staging_.bytes().subspan(sizeof header, payload_bytes_));
   header.entries = entries_;
   header.number = next_batch_;
   header.first_op = first_op_;
@@ -204,8 +205,7 @@ Status WalWriter::WriteBatch() {
   std::memcpy(staging_.data(), &header, sizeof header);
   std::memset(staging_.data() + used, 0, static_cast<size_t>(bytes) - used);
 
-  const auto batch = std::span<const std::byte>(staging_).first(static_cast<size_t>(bytes));
-  const int written = WriteFully(storage_, segment_->handle, batch, offset_);
+  const int written = WriteAtEnd(staging_.bytes().first(static_cast<size_t>(bytes)));
   if (written < 0) return WriteError("write", segment_->path, -written);
   if (force_) {
     if (Status status = ZeroAhead(bytes); !status.ok()) return status;
@@ -230,6 +230,22 @@ Status WalWriter::WriteBatch() {
   payload_bytes_ = 0;
   entries_ = 0;
   return Ok();
+}
+
+// The whole blocks of a large batch bypass the page cache if they are fsynced at once: the log is
+// seldom read. If that write fails, a buffered one repeats it and reports the error. 0 or -errno.
+int WalWriter::WriteAtEnd(std::span<const std::byte> batch) {
+  const Storage::Handle handle = segment_->handle;
+  if (force_ && batch.size() >= kUncachedBatchBytes) {
+    const size_t head = (kBlockBytes - offset_ % kBlockBytes) % kBlockBytes;
+    const size_t tail = batch.size() - (batch.size() - head) % kBlockBytes;
+    if (storage_.WriteUncached(handle, batch.subspan(head, tail - head), offset_ + head)) {
+      const int written = WriteFully(storage_, handle, batch.first(head), offset_);
+      if (written < 0) return written;
+      return WriteFully(storage_, handle, batch.subspan(tail), offset_ + tail);
+    }
+  }
+  return WriteFully(storage_, handle, batch, offset_);
 }
 
 // The first write to a preallocated block changes the file's extents, and fdatasync has to write

@@ -17,6 +17,7 @@
 #include "log/spare_segment.h"
 #include "log/wal.h"
 #include "log/wal_scan.h"
+#include "os/mapped_memory.h"
 #include "os/status.h"
 
 namespace falcon {
@@ -75,6 +76,7 @@ class WalWriter {
   Status EnsureRoom(uint64_t bytes);
   Status BeginSegment();
   Status PrepareSpare(bool needed_soon);
+  [[nodiscard]] int WriteAtEnd(std::span<const std::byte> batch);
   Status ZeroAhead(uint64_t batch_bytes);
   void WriteMark();
   void UpdateSegmentCounters();
@@ -103,7 +105,7 @@ class WalWriter {
   uint64_t spare_due_at_ = 0;  // offset in segment_
   Op hard_floor_ = 0;          // as ReleaseSegments was told last
 
-  std::vector<std::byte> staging_;  // header and payload of the batch being gathered
+  MappedMemory staging_;  // header and payload of the batch being gathered
   size_t payload_bytes_ = 0;
   uint32_t entries_ = 0;
   Op first_op_ = 0;

@@ -696,6 +696,35 @@ TEST(AThreadWritesToARealDisk) {
   }
 }
 
+// A read makes the kernel read ahead into blocks that the next batch writes past the page cache.
+TEST(LargeAndSmallBatchesShareBlocksOnARealDisk) {
+  TemporaryDirectory directory;
+  const auto storage = MakePosixStorage();
+  WalOptions options;
+  options.directory = std::string(directory.path) + "/log";
+  options.segment_bytes = 2 << 20;
+  RecoveredLog recovered;
+  std::unique_ptr<Wal> wal;
+  REQUIRE(OpenWal(*storage, options, &recovered, &wal).ok());
+  constexpr Op kEntries = 120;
+  uint32_t previous = 0;
+  for (Op op = 1; op <= kEntries; ++op) {
+    const Bytes entry = MakeEntry(1, op, previous, (op % 3 == 0 ? 0 : 65'000) + op * 211);
+    previous = ReadEntryHeader(entry).checksum;
+    REQUIRE(wal->Append(entry) != 0);
+    wal->Flush();
+    while (wal->durable() < op && !wal->failed()) wal->Step();
+    Bytes read;
+    CHECK(wal->Read(op, op + 1, 1, &read).ok());
+    CHECK(read == entry);
+  }
+  wal.reset();
+  REQUIRE(OpenWal(*storage, options, &recovered, &wal).ok());
+  CHECK(recovered.last_op == kEntries);
+  CHECK(!recovered.damaged);
+  CHECK(recovered.torn_bytes == 0);
+}
+
 TEST(StoppingTheThreadDrainsTheQueue) {
   Harness h;
   REQUIRE(h.Open().ok());
