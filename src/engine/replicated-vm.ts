@@ -453,8 +453,8 @@ export class ReplicatedVm {
     if (leading !== null) transfer.activate('this replica leads');
     else if (keeper.has('reserved')) transfer.activate('it is reserved');
     else if (progress.stream.mustReplay) transfer.activate('its input fills the log');
-    // Activation writes the guest's checkpoint to its disks. The health core then treats it like any other
-    // guest whose disk has failed.
+    // A passive backup whose disk has failed is made to run its guest. Its writes then fail, and the health
+    // core handles that as it does for any running guest.
     else if (transfer.target.cannotFlush) transfer.activate('its disk has failed');
     return { survey, leading, guestIsVm: leading !== null && this.lead(leading) };
   }

@@ -17,8 +17,8 @@ import type { Session } from './session.js';
 import type { Answer, TargetFacts, VerifyFindings, VerifyStep } from './types.js';
 
 /**
- * Advances the guest's pause for hashing, which is the same on both sides. It starts in the phase `before`,
- * and ends in `after`.
+ * Takes the next step of pausing the guest, hashing its state and resuming it. Source and target take the
+ * same steps, from the session's phase `before` to its phase `after`.
  */
 function stepPause(
   session: Session<string, VerifyStep>,

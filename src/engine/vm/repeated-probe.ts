@@ -12,8 +12,8 @@ export class RepeatedProbe<Result> {
   private sentAt: Milliseconds | null = null;
   private nextAt: Milliseconds = 0;
   /**
-   * The state of a `repeat`. `due`: the probe has yet to be sent. `asked`: it was sent, and is not answered
-   * yet.
+   * The extra probe that `repeat()` has requested. `due`: it has yet to be sent. `asked`: it was sent, and is
+   * not answered yet.
    */
   private repeats: 'due' | 'asked' | null = null;
 
