@@ -90,7 +90,10 @@ async function sample(
     done = await Promise.race([ended, sleep(limits.sampleMs).then(() => false)]);
     const status = await cluster.status(node).catch(() => null);
     if (status === null || !isProtected(status)) unprotectedMs += monotonicMs() - since;
-    if (status !== null) samples.push(status);
+    if (status === null) continue;
+    samples.push(status);
+    if (!isProtected(status))
+      process.stderr.write(`unprotected: ${JSON.stringify(verdictOf(status).members)}\n`);
   }
   return { unprotectedMs, samples };
 }
