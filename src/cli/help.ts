@@ -54,11 +54,16 @@ export function overview(
       ...columns(commands.map(({ name, summary }) => [name.padEnd(width), summary] as const)),
       '',
     ]),
+    'Options:',
+    ...columns([
+      ['-h, --help', 'show this text'],
+      ['--version', 'show the version'],
+    ]),
+    '',
     'More help:',
     ...columns([
       ['falcon help COMMAND', 'describe a command and its options'],
       ['falcon help CODE', 'explain an error or readiness code, such as NOT_PRIMARY'],
-      ['falcon --version', 'show the version'],
     ]),
     '',
     'Exit codes:',
