@@ -52,6 +52,8 @@ void t.test(
 
 void t.test('a restricted key reaches only the allowed paths', { skip, timeout }, async (t) => {
   const [hosts, place] = [new FakeHosts(t, { restricted: true }), temporaryDirectory(t)];
+  process.env['FALCON_ALLOWED_PATHS'] = join(place, 'allowed-paths');
+  writeFileSync(join(place, 'allowed-paths'), '');
   for (const name of hosts.names) mkdirSync(join(hosts.clustersOf(name), '../tank'));
   t.match((await importTo(place, hosts, '/var/lib/tank')).err, /nodes\[\]\.storage/);
   t.same(readdirSync(join(hosts.clustersOf('h1'), '../tank')), []);
