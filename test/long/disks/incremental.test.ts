@@ -34,9 +34,12 @@ void t.test('4 GiB of data, of which 50 MiB change', options, async (t) => {
   await site.guest(
     'for at in 7 900 1800 2700 4000; do yes $at | head -c 10m | dd of=/dev/vdb bs=1M seek=$at conv=fsync 2>/dev/null; done',
   );
+  const crashed = await withProtection(cluster);
   await site.failOver();
   const { node } = await withProtection(cluster);
-  const next = await makePoint(cluster.directory, '--repository', repository);
+  // A host that has crashed counts its write intents as written. The second half of this test reads from one.
+  const third = cluster.place.config.nodes.find(({ name }) => name !== node && name !== crashed.node)!;
+  const next = await makePoint(cluster.directory, '--repository', repository, '--node', third.name);
   t.ok(full.readMiB >= 4096, full.line);
   t.ok(next.readMiB >= 50 && next.readMiB < 60, next.line);
   t.ok(

@@ -13,6 +13,7 @@ const cannot = whyNoNamespaces();
 const dataMiB = 4096;
 /** A daemon also reads its own code, its log and device states. */
 const readMaxMiB = dataMiB / 20;
+const memoryMiB = 256;
 const syncMs = 300_000;
 t.setTimeout(590_000);
 
@@ -27,7 +28,7 @@ function readMiB(pid: number): number {
 }
 
 t.test('a VM with 4 GiB of data', cannot === null ? {} : { skip: cannot }, async (t) => {
-  const cluster = await LiveCluster.init(t, '--disk', `64M,${dataMiB}M`);
+  const cluster = await LiveCluster.init(t, '--memory', `${memoryMiB}M`, '--disk', `64M,${dataMiB}M`);
   const { directory } = cluster;
   fillImage(join(directory, 'h1', 'disks'));
   t.match(await cluster.up('--no-wait'), { status: 0 });
@@ -50,8 +51,8 @@ t.test('a VM with 4 GiB of data', cannot === null ? {} : { skip: cannot }, async
     t.comment(`${what}: ${all.join(', ')} MiB read`);
     return all;
   };
-  const expectLittle = async (what: string): Promise<void> => {
-    t.ok(Math.max(...(await reads(what))) < readMaxMiB, `${what} reads little`);
+  const expectLittle = async (what: string, besidesDisksMiB = 0): Promise<void> => {
+    t.ok(Math.max(...(await reads(what))) - besidesDisksMiB < readMaxMiB, `${what} reads little`);
   };
 
   t.ok(Math.max(...(await reads('the initial sync'))) >= dataMiB, 'the counter sees a whole disk being read');
@@ -66,7 +67,8 @@ t.test('a VM with 4 GiB of data', cannot === null ? {} : { skip: cannot }, async
   t.match(await falcon('transfer-leader', directory), { status: 0 });
   await expectLittle('a leadership transfer');
   t.match(await falcon('restart', directory, '--node', (await backups())[0]!), { status: 0 });
-  await expectLittle("a backup's restart");
+  // The new daemon also copies the memory of the guest that the old one has left.
+  await expectLittle("a backup's restart", memoryMiB);
   const primary = await cluster.primary();
   cluster.signalHost(primary, 'SIGKILL');
   await cluster.primary(primary.view);
