@@ -55,6 +55,11 @@ void t.test('a restricted key reaches only the allowed paths', { skip, timeout }
   process.env['FALCON_ALLOWED_PATHS'] = join(place, 'allowed-paths');
   writeFileSync(join(place, 'allowed-paths'), '');
   for (const name of hosts.names) mkdirSync(join(hosts.clustersOf(name), '../tank'));
-  t.match((await importTo(place, hosts, '/var/lib/tank')).err, /nodes\[\]\.storage/);
+  t.match(
+    (await importTo(place, hosts, '/var/lib/tank')).err,
+    /HOST_RESTRICTED: .*\/var\/lib\/tank is not in/,
+  );
   t.same(readdirSync(join(hosts.clustersOf('h1'), '../tank')), []);
+  writeFileSync(join(place, 'allowed-paths'), '/var/lib/tank\n');
+  t.match(await importTo(place, hosts, '/var/lib/tank'), { status: 0 });
 });
