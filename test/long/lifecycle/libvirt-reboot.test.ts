@@ -29,10 +29,7 @@ void t.test('a reboot replaces only the obstacle, and the domain gets it back', 
   const ran = await shop.protect(['--reboot', '--drop', 'sdb']);
   t.match(ran, { status: 0, out: /stale: \S*shop.qcow2\n[^]*^PROTECTED/m });
   t.match(plan, /^changed: .*vmvga.* becomes VGA[^]*^dropped: <disk> sdb/m);
-  t.ok(
-    ran.out.startsWith(plan.replace(/shop can be protected.*\n/, '')),
-    'the check has printed the same plan',
-  );
+  t.ok(ran.out.startsWith(plan.replace(/^load: [^]*/m, '')), 'the check has printed the same plan');
   await t.rejects(domain.run('start'), /Protected by Falcon/);
   await shop.reconnect();
   t.equal(await shop.recall(), 'under libvirt');
