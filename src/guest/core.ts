@@ -10,7 +10,7 @@ import { assert } from '../lib/assert.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import { assertTransition } from './state.js';
+import { assertTransition, reportedBootOp } from './state.js';
 import type { Conditions, GuestState, Running } from './state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
 
@@ -62,7 +62,7 @@ export class GuestCore {
     return {
       phase: state.phase,
       conditions: [...this.conditions.keys()],
-      bootOp: 'bootOp' in state ? state.bootOp : 0,
+      bootOp: reportedBootOp(state),
       syncOp: 'syncOp' in state ? state.syncOp : 0,
       admittedBootOp: state.phase === 'running' && state.admitted ? state.bootOp : 0,
     };
@@ -103,7 +103,11 @@ export class GuestCore {
       case 'overwritten':
         return this.enterInactive({ phase: 'receiving', conditions: this.lastingConditions });
       case 'checkpoint-arrived':
-        return this.enterInactive({ phase: 'applying', conditions: this.lastingConditions });
+        return this.enterInactive({
+          phase: 'applying',
+          conditions: this.lastingConditions,
+          replacedBootOp: reportedBootOp(state),
+        });
       case 'checkpoint-loaded':
         return this.onLoaded(now, event);
       case 'continued':

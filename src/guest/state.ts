@@ -68,8 +68,11 @@ export type GuestState =
   | Running
   /** A resync writes the guest's memory in place, so the guest is unusable if the source dies. */
   | { readonly phase: 'receiving'; readonly conditions: Conditions }
-  /** The replica has received a complete checkpoint, and can load it without any other member. */
-  | { readonly phase: 'applying'; readonly conditions: Conditions }
+  /**
+   * The replica has received a complete checkpoint, and can load it without any other member.
+   * `replacedBootOp`: the `bootOp` of the intact guest that the checkpoint replaces; 0: there is none.
+   */
+  | { readonly phase: 'applying'; readonly conditions: Conditions; readonly replacedBootOp: Op }
   | Halted
   | Quarantined
   | Adopted;
@@ -88,4 +91,10 @@ const transitions: Readonly<Record<GuestPhase, readonly GuestPhase[]>> = {
 
 export function assertTransition(from: GuestPhase, to: GuestPhase): void {
   assert(transitions[from].includes(to), `a guest does not go from ${from} to ${to}`);
+}
+
+/** Returns the op of the `vm-boot` log entry that the replica's guest descends from; 0: it has no guest. */
+export function reportedBootOp(state: GuestState): Op {
+  if (state.phase === 'applying') return state.replacedBootOp;
+  return 'bootOp' in state ? state.bootOp : 0;
 }

@@ -3,9 +3,12 @@ import t from 'tap';
 
 import { GuestKeeper } from '../../src/engine/vm/guest-keeper.js';
 import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
+import { protection } from '../../src/guest/protection.js';
+import { failoverRank } from '../../src/guest/rank.js';
 import type { GuestEvent } from '../../src/guest/types.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
+import { noGuest } from '../../src/wire/engine-mail.js';
 
 class Bench {
   now = 1000;
@@ -88,6 +91,20 @@ void t.test('a checkpoint clears what was wrong with the guest, and keeps a rese
   bench.now += 500;
   bench.send({ type: 'tick', leads: false });
   t.same(bench.keeper.summary.conditions, []);
+});
+
+void t.test('an in-sync backup still protects the VM while it loads a checkpoint', async (t) => {
+  const toleratedWith = (backup: Bench): number => {
+    const members = [new Bench(...booted), backup, new Bench()].map(({ keeper }, node) => {
+      const report = { ...noGuest, ...keeper.summary };
+      const facts = { node, report, witness: node === 2, mayHoldSince: 2, overdue: false, apart: false };
+      return { ...facts, set: 'in', rank: failoverRank({ ...facts, set: 'in' }, 2) } as const;
+    });
+    const settings = { proposed: null, outage: null, whenUnprotected: 'serve' } as const;
+    return protection({ self: 0, members, following: [1, 2], targets: new Map(), ...settings }).tolerated;
+  };
+  t.equal(toleratedWith(new Bench(...booted, arrived)), 1);
+  t.equal(toleratedWith(new Bench({ type: 'overwritten' }, arrived)), 0, 'unless it had no guest before');
 });
 
 void t.test("a guest that was only booted serves on an operator's word", async (t) => {
