@@ -1,9 +1,7 @@
 /** make bench-writers: how long a small request waits while the guest writes as fast as it can. See docs/performance.md. */
-import { existsSync, readFileSync } from 'node:fs';
 
 import type { Session } from '../cluster/chaos/programs.js';
 import { table } from '../cluster/reference/markdown.js';
-import { nodePaths } from '../src/api/directory/cluster.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';
@@ -13,7 +11,7 @@ import type { SiteOptions } from '../test/support/network-suite/site.js';
 import { writers } from '../test/support/network-suite/writers.js';
 import { withProtection } from '../test/support/steps/bed.js';
 import { runBenchmark } from './run-benchmark.js';
-import { watchCluster } from './services/watch.js';
+import { unprotectedEventsIn, watchCluster } from './services/watch.js';
 import type { Watched } from './services/watch.js';
 
 /** In this order, because the link stays slow. */
@@ -54,11 +52,7 @@ function watched({ cluster }: Site): Watched {
   return {
     replicas: () => cluster.replicas(),
     status: (node) => cluster.replica(node),
-    unprotectedEvents: () =>
-      config.nodes
-        .map(({ name }) => nodePaths(directory, name).events)
-        .filter((path) => existsSync(path))
-        .flatMap((path) => readFileSync(path, 'utf8').match(/"decision":"unprotected"/g) ?? []).length,
+    unprotectedEvents: () => unprotectedEventsIn(directory, config.nodes),
   };
 }
 

@@ -16,7 +16,7 @@ import type { HostProcess } from './cpu.js';
 import { cliPath } from './options.js';
 import type { Replication } from './options.js';
 import type { GuestSetup, Target } from './target.js';
-import { isProtected, primaryAmong, watchCluster } from './watch.js';
+import { isProtected, primaryAmong, unprotectedEventsIn, watchCluster } from './watch.js';
 import type { ClusterFigures } from './watch.js';
 
 export interface Deployment extends Replication {
@@ -117,11 +117,8 @@ export class Cluster implements Target {
     return Promise.all(nodes.map(({ name }) => this.status(name)));
   }
 
-  unprotectedEvents(): number {
-    return this.identity()
-      .nodes.map(({ name }) => nodePaths(this.directory, name).events)
-      .filter((path) => existsSync(path))
-      .flatMap((path) => readFileSync(path, 'utf8').match(/"decision":"unprotected"/g) ?? []).length;
+  unprotectedEvents(): string[] {
+    return unprotectedEventsIn(this.directory, this.identity().nodes);
   }
 
   /** Kills the primary's host so that no FIN or RST reaches a peer. Returns its name. */

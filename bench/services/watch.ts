@@ -1,6 +1,9 @@
 /** What a cluster does during one load, from the replicas' status. */
+import { existsSync, readFileSync } from 'node:fs';
+
 import { verdictOf } from '../../src/api/admin/protection.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
 import type { StreamTotals } from '../../src/lib/stream-totals.js';
 import { limits } from './constants.js';
@@ -29,7 +32,15 @@ export interface ClusterFigures {
 export interface Watched {
   replicas(): Promise<ReplicaStatus[]>;
   status(node: string): Promise<ReplicaStatus>;
-  unprotectedEvents(): number;
+  unprotectedEvents(): string[];
+}
+
+/** Returns the lines of the members' event journals that record a loss of protection. */
+export function unprotectedEventsIn(directory: string, nodes: readonly { name: string }[]): string[] {
+  return nodes
+    .map(({ name }) => nodePaths(directory, name).events)
+    .filter((path) => existsSync(path))
+    .flatMap((path) => readFileSync(path, 'utf8').match(/.*"decision":"unprotected".*/g) ?? []);
 }
 
 export function isProtected(status: ReplicaStatus): boolean {
@@ -88,7 +99,10 @@ async function sample(
   for (let done = false; !done;) {
     const since = monotonicMs();
     done = await Promise.race([ended, sleep(limits.sampleMs).then(() => false)]);
-    const status = await cluster.status(node).catch(() => null);
+    const status = await cluster.status(node).catch((error: unknown) => {
+      process.stderr.write(`no status: ${String(error)}\n`);
+      return null;
+    });
     if (status === null || !isProtected(status)) unprotectedMs += monotonicMs() - since;
     if (status === null) continue;
     samples.push(status);
@@ -114,12 +128,14 @@ export async function watchCluster<T>(
   if (last.node !== first.node) throw new Error(`the VM failed over to ${last.node} during the load`);
   const seconds = (last.uptimeMs - first.uptimeMs) / 1000;
   const modes = [first, ...samples].flatMap((status) => status.backups?.mode ?? []);
+  const events = cluster.unprotectedEvents().filter((line) => !eventsBefore.includes(line));
+  for (const line of events) process.stderr.write(`${line}\n`);
   const figures = {
     unprotectedMs,
     modes: modes.filter((mode, i) => mode !== modes[i - 1]),
     seconds,
     fabricBytes: writtenBytes(after) - writtenBytes(before),
-    unprotectedEvents: cluster.unprotectedEvents() - eventsBefore,
+    unprotectedEvents: events.length,
     reason: last.backups?.reason ?? null,
     checkpoints: checkpointsAfter(first, [...samples, last], seconds),
   };

@@ -94,11 +94,11 @@ void t.test('only what happens during a load is charged to it', async (t) => {
     } as unknown as ReplicaStatus;
   };
   let now = primary(1, 'active', 1, [resync(5)]);
-  let events = 3;
+  let events = ['earlier'];
   const cluster = { replicas: async () => [now], status: async () => now, unprotectedEvents: () => events };
   const [, figures] = await watchCluster(cluster, async () => {
     now = primary(2, 'passive', 0, [resync(5), resync(15)]);
-    events++;
+    events = [...events, 'later'];
   });
   t.has(figures, { fabricBytes: 500, unprotectedEvents: 1, modes: ['active', 'passive'] });
   t.same(figures.checkpoints, { perSecond: 10, pauseMs: 4, bytes: 200, pages: 20 });
