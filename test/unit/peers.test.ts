@@ -97,6 +97,16 @@ void t.test('this process stood still: nobody is blamed for it', (t) => {
   t.end();
 });
 
+void t.test('a stall of this process is no sign of life from a peer', (t) => {
+  const peers = new Peers();
+  peers.up(1, 0);
+  watch(peers, 0, 100, () => none);
+  peers.findStuck(10_000, silenceMs, none);
+  t.notOk(peers.isActiveSince(1, 100));
+  t.equal(peers.lastMessageAt(1), 0);
+  t.end();
+});
+
 /** Ticks from `from` until `until`, and what is found of peers in doubt meanwhile. */
 function settle(peers: Peers, from: number, until: number, wordsAt: (now: number) => number): unknown[] {
   const found: unknown[] = [];

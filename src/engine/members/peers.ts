@@ -46,6 +46,8 @@ export class Peers {
   private readonly caughtUpAt = new Map<NodeId, Milliseconds>();
   private readonly ackedOp = new Map<NodeId, Op | null>();
   private watchedAt: Milliseconds = 0;
+  /** When this process last resumed after a stall. */
+  private resumedAt: Milliseconds = 0;
   private readonly links = new Map<NodeId, PeerLinkState>();
   private readonly suspicions = new Map<NodeId, Suspicion>();
   private settledAt: Milliseconds = 0;
@@ -188,24 +190,22 @@ export class Peers {
   findStuck(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
     const { acked, commitOp } = progress;
     this.recordActivity(progress);
+    // After a stall of this process, restart the waits: what arrived meanwhile has not been read yet.
+    if (now - this.watchedAt > silenceMs / 4) this.resumedAt = now;
+    this.watchedAt = now;
     for (const peer of this.connected) {
       const op = acked[peer] ?? null;
       const moved = op !== this.ackedOp.get(peer);
       if (op !== null && moved) this.activityAt.set(peer, now);
       if (op === null || op >= commitOp || moved) this.caughtUpAt.set(peer, now);
       this.ackedOp.set(peer, op);
-      // After a stall of this process, restart the wait: what arrived meanwhile has not been read yet.
-      if (now - this.watchedAt > silenceMs / 4) {
-        this.messageAt.set(peer, now);
-        this.caughtUpAt.set(peer, now);
-      }
     }
-    this.watchedAt = now;
+    const since = (at: Milliseconds | undefined): Milliseconds => Math.max(at ?? 0, this.resumedAt);
     return [...this.connected].filter(
       (peer) =>
-        (this.activityAt.get(peer) ?? 0) - (this.messageAt.get(peer) ?? 0) > silenceMs ||
+        (this.activityAt.get(peer) ?? 0) - since(this.messageAt.get(peer)) > silenceMs ||
         // The peer's messages show that it is alive. A paused peer sends none, and so passes neither test.
-        (this.messageAt.get(peer) ?? 0) - (this.caughtUpAt.get(peer) ?? 0) > ackMs,
+        (this.messageAt.get(peer) ?? 0) - since(this.caughtUpAt.get(peer)) > ackMs,
     );
   }
 
