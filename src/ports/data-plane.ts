@@ -362,13 +362,13 @@ export interface PlaneProgress {
   readonly durableOp: Op;
   readonly commitOp: Op;
   readonly deliveredOp: Op;
-  /** The entry before the first that is kept on disk; op 0: all are. */
+  /** The entry before the oldest one on disk; op 0: the log is complete. */
   readonly base: LogBase;
-  /** The entry at `commitOp`; view 0: it is not at hand. */
+  /** The entry at `commitOp`; view 0: it is not available. */
   readonly committed: LogBase;
   /** Leading: durable op of each member that follows this view, null for the others and for self. */
   readonly acked: readonly (Op | null)[];
-  /** When each member's words (acknowledgements, heartbeats and their echoes) came last; null: not over this connection. */
+  /** When each member's last acknowledgement, heartbeat or heartbeat echo arrived; null: none has on this connection. */
   readonly wordsAt: readonly (number | null)[];
   /** Leading: when the lease ends; null: none. */
   readonly leaseEndsAt: number | null;
@@ -381,31 +381,31 @@ export interface PlaneProgress {
     readonly stretch: number;
   } | null;
   readonly guest: GuestMode | 'passive';
-  /** Frames for the VM that this replica's tap has shown, since its start. Taps that hear the same network count alike. */
+  /** Frames for the VM that this replica's tap has received since its start. Taps on the same network count the same frames. */
   readonly framesHeard: number;
-  /** Frames that the guest here has sent. */
+  /** Frames that the local guest has sent. */
   readonly guestFrames: number;
-  /** This guest did not say in time what clients had heard from the primary's: it may lack what they know, until it is a copy again. */
+  /** The local guest was too late with output that the primary had released. It may lack acknowledged state until its next resync. */
   readonly behind: boolean;
-  /** Since when output waits for another guest to have the state that it tells of; null: none does. */
+  /** Since when output has been held for a backup; null: none is held. */
   readonly heldSince: number | null;
-  /** The last releaseOutput that the next two go by. */
+  /** The `rule` of the `releaseOutput` call to which `lagMs`, `heldDiffering` and `backlog` refer. */
   readonly heldRule: number;
-  /** By member, as src/backups/lag.ts defines it. */
+  /** Each member's lag, as src/backups/lag.ts defines it. */
   readonly lagMs: readonly number[];
-  /** As bits: the backups of the rule whose output differs. */
+  /** A bit for each backup of the rule whose output differs. */
   readonly heldDiffering: number;
-  /** What `stream` tells of passive backups, for active ones that output has left without. It goes by `heldRule` too. */
+  /** The progress of active backups for which output no longer waits, in the form that `stream` has for passive ones. */
   readonly backlog: Followers;
-  /** Of the service that is watched: since when this guest owes an answer and has said nothing on any connection; null: it does not. */
+  /** Since when the guarded service has owed a response, and sent nothing on any connection; null: it owes none. */
   readonly askedSince: number | null;
-  /** Since when it was asked for connections, and has taken none; null: it takes them. */
+  /** Since when the guarded service has accepted none of the connections requested; null: it accepts them. */
   readonly refusesSince: number | null;
-  /** All that was acknowledged is on disk, forced, and what comes will be before it is acknowledged. */
+  /** Every acknowledged entry is fsynced, and each later one will be before it is acknowledged. */
   readonly forced: boolean;
-  /** As bits: the members whose acknowledgements count. */
+  /** A bit for each member whose acknowledgements count. */
   readonly voters: number;
-  /** Running totals of output that has left. */
+  /** Running totals of released output. */
   readonly left: { readonly frames: number; readonly heldMs: number };
   readonly log: {
     /** Why its writer is retrying; null: it is not. */
@@ -420,7 +420,7 @@ export interface PlaneProgress {
     /** When each member's beacon, and a neighbour's ARP reply, last came on all NICs; 0: never. */
     readonly beaconAt: readonly number[];
     readonly answeredAt: number;
-    /** The taps are not being read, on purpose. */
+    /** Backpressure has paused the reading of the taps. */
     readonly inputWaits: boolean;
   };
 }

@@ -1,23 +1,24 @@
-/** What each member of a VM with disks notes on a disk of its own, so that it outlives the loss of all hosts. */
+/** The state of its disks that each member stores durably, so that the VM can boot after the loss of all hosts. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
 export interface DiskNote {
-  /** The newest view in which a guest was heard, as far as this member knows, and whose guest; view 0: none was. */
+  /** The newest view in which a guest served clients, as far as this member knows; 0: none has. */
   readonly servedView: View;
-  /** Of the notes of that view: the highest counts. */
+  /** Orders the notes of one `servedView`: the highest is the newest. */
   readonly count: number;
-  /** The server has served up to here at least, with its log on disk. */
+  /** `server` has served at least up to this op, with its log on disk. */
   readonly servedOp: Op;
+  /** The member whose guest served in `servedView`. */
   readonly server: NodeId;
-  /** An operator has said that the VM goes on with that member's disks, whatever they lack. */
+  /** An operator has chosen the disks of `server` for the next boot, whatever they lack. */
   readonly chosen: boolean;
   readonly content: DiskContent;
-  /** Milliseconds since 1970: when this member's disks were known to hold what clients knew; 0: never. */
+  /** When this member's disks were last known to be in sync, in ms since 1970; 0: never. */
   readonly levelAt: number;
-  /** The same: when all that they hold was last made, or found, equal to another member's; 0: never. */
+  /** When the whole disks were last copied from or verified against another member's, in ms since 1970; 0: never. */
   readonly equalAt: number;
   /** The in-sync set has served beyond this member's log since its disks were last in sync. Absent: it has not. */
   readonly behind?: boolean;
@@ -28,7 +29,7 @@ export type LastWritten = (disk: number) => readonly number[];
 
 export interface GuestWrites {
   readonly lastWritten: LastWritten;
-  /** For so long checkpoints have shown no flush of a disk. 0 without checkpoints. */
+  /** The time since a checkpoint last showed a flush of a disk. 0 without checkpoints. */
   readonly unflushedMs: number;
 }
 
@@ -40,9 +41,9 @@ export interface DiskNotes {
   beat(note: DiskNote, writes: GuestWrites): void;
   /** Milliseconds since 1970. */
   now(): number;
-  /** As a clean stop has sealed it; null: the disks may have changed since. */
+  /** The disks' history as the last clean stop stored it; null: the disks may have changed since. */
   readonly sealed: DiskHistory | null;
-  /** At a clean stop, when nothing writes to the disks any more. Throws what the file system says. */
+  /** Stores the history at a clean stop, once nothing writes to the disks. Errors: those of the file system. */
   seal(history: DiskHistory): Promise<void>;
   readonly files: CheckpointFiles;
   readonly crashRecord: CrashRecord;
@@ -50,9 +51,9 @@ export interface DiskNotes {
 
 /** native/vm/rings/intent_layout.h */
 export interface IntentFiles {
-  /** Of each disk; none if they cannot be kept. */
+  /** The write-intent file of each disk; empty if they cannot be kept. */
   readonly paths: readonly string[];
-  /** For so long further writes to a region need no record. */
+  /** How long a recorded intent covers further writes to its region. */
   readonly termMs: Milliseconds;
 }
 
@@ -81,10 +82,10 @@ export interface CheckpointFiles {
   dirtyExtents(path: string, ramBytes: number, diskBytes: number): ExtentRun[];
   /** Appends the history to a file of `saveState`. */
   attach(path: string, history: DiskHistory): void;
-  /** The same behind a copy of the file `firmware`, or behind nothing. */
+  /** Creates a file with the history, after a copy of the file `firmware` if that is given. */
   create(path: string, history: DiskHistory, firmware?: string): void;
-  /** What `detach` has left of such a file replaces `firmware`, durably. */
+  /** Durably replaces `firmware` with what `detach` has left of a file of `create`. */
   installFirmware(path: string, firmware: string): Promise<void>;
-  /** Takes it off again. */
+  /** Removes the history from the end of the file, and returns it. */
   detach(path: string): DiskHistory;
 }

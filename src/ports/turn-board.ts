@@ -2,10 +2,12 @@
 
 export const ticketKinds = ['failover', 'send', 'receive'] as const;
 
+/** One VM's request to run a failover or a resync on this host. */
 export interface Ticket {
   readonly kind: (typeof ticketKinds)[number];
   /** How many backups of the VM are in sync. */
   readonly backups: number;
+  /** false: the request still waits for its turn. */
   readonly running: boolean;
   /** When it began to wait or to run, in ms on the clock that all processes of the host share. */
   readonly since: number;
