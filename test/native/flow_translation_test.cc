@@ -86,6 +86,21 @@ TEST(the_window_on_the_wire_is_no_larger_than_what_replicas_can_hold) {
   CHECK(Last(small.sink.wire).window == (64 << 10) / 4);
 }
 
+TEST(the_window_on_the_wire_is_smaller_while_responses_are_slow) {
+  constexpr int kScale = 7;
+  Replica r(7000, FlowRole::kPrimary);
+  r.sink.wide_windows = true;
+  r.Syn();
+  r.FromGuest(r.Guest(0, 1, kTcpSyn | kTcpAck, {}, 64000, FromHex("020405b4010303070402")));
+  r.Deliver(r.Client(1, 7001, kTcpAck));
+  for (const bool slow : {false, true, false}) {
+    r.sink.responds_slowly = slow;
+    r.FromGuest(r.Guest(1, 1, kTcpAck, {}, 65535));
+    const int kibibytes = (Last(r.sink.wire).window << kScale) >> 10;
+    CHECK(kibibytes == (slow ? 1024 : 2048));
+  }
+}
+
 TEST(an_implausible_acknowledgement_in_the_log_moves_nothing) {
   Replica r(7000);
   r.Open(500);

@@ -22,10 +22,12 @@ struct RecordingSink : FlowSink {
   Nanoseconds busy = 0;
   bool large_frames = false;
   bool wide_windows = false;
+  bool responds_slowly = false;
 
   [[nodiscard]] Nanoseconds GuestBusy() override { return busy; }
   [[nodiscard]] bool TakesLargeFrames(size_t /*card*/) const override { return large_frames; }
   [[nodiscard]] bool AllowsWideWindows() const override { return wide_windows; }
+  [[nodiscard]] bool RespondsSlowly() const override { return responds_slowly; }
   bool ToGuest(Frame frame) override {
     if (guest_full) return false;
     Record(frame, &guest);

@@ -62,6 +62,20 @@ TEST(an_active_backup_that_leaves_the_rule_before_it_runs_needs_marks_to_return)
   CHECK(primary.commit.WantsMarks());
 }
 
+TEST(responses_count_as_slow_for_a_second_after_one_was_held_for_long) {
+  constexpr Nanoseconds kSent = 5 * kSecond;
+  SlowResponses slow;
+  slow.Observe(0, kSent);
+  slow.Observe(kSent, kSent + 10 * kMillisecond);
+  CHECK(!slow.recent());
+  slow.Observe(kSent, kSent + 11 * kMillisecond);
+  CHECK(slow.recent());
+  slow.Observe(0, kSent + 1010 * kMillisecond);
+  CHECK(slow.recent());
+  slow.Observe(0, kSent + 1011 * kMillisecond);
+  CHECK(!slow.recent());
+}
+
 TEST(a_backup_makes_marks) {
   Primary primary;
   primary.commit.StopLeading();

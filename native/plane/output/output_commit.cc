@@ -188,6 +188,7 @@ int OutputCommit::ReleaseAcks(Nanoseconds now) {
 }
 
 int OutputCommit::Release(Nanoseconds now) {
+  slow_responses_.Observe(held_.since(), now);
   if (const Op safe = SafeInput(); std::exchange(safe_input_, safe) != safe) may_release_ = true;
   // First, so that no acknowledgement follows a later one.
   int frames = ReleaseAcks(now);

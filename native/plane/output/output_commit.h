@@ -17,6 +17,7 @@
 #include "plane/output/comparison.h"
 #include "plane/output/habits.h"
 #include "plane/output/output_backlog.h"
+#include "plane/output/slow_responses.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/replication/replication.h"
@@ -90,6 +91,7 @@ class OutputCommit {
   [[nodiscard]] Nanoseconds LateAt() const {
     return held_.since() == 0 ? INT64_MAX : held_.since() + parts_.options->stream_late;
   }
+  [[nodiscard]] bool RespondsSlowly() const { return slow_responses_.recent(); }
   // The guest has to wait.
   [[nodiscard]] bool full() const { return held_.IsFull(); }
   // It soon will, unless a checkpoint covers what is held.
@@ -141,6 +143,7 @@ class OutputCommit {
   HeldOutput acks_;
   Comparison comparison_;
   Habits habits_;
+  SlowResponses slow_responses_;
   OutputRule rule_;
   std::array<Acknowledged, kMaxMembers> streamed_{};
   std::array<Given, kMaxMembers> given_{};  // to active guests

@@ -188,6 +188,9 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] bool AllowsWideWindows() const override {
     return wide_windows_ && commit_ != nullptr && !commit_->WantsMarks();
   }
+  [[nodiscard]] bool RespondsSlowly() const override {
+    return commit_ != nullptr && commit_->RespondsSlowly();
+  }
   [[nodiscard]] Nanoseconds GuestBusy() override {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }

@@ -396,7 +396,9 @@ uint16_t FlowEngine::WindowForWire(const Flow& flow, uint16_t window) const {
   const uint8_t scale = flow.GuestScale();
   constexpr size_t kNarrowBytes = 256 << 10;
   const size_t held = options_.hold_bytes_per_flow;
-  const size_t bytes = sink_->AllowsWideWindows() ? held : std::min(held / 2, kNarrowBytes);
+  // Where replication limits the rate, the second half adds little, and delays other clients.
+  const size_t wide = sink_->RespondsSlowly() ? held / 2 : held;
+  const size_t bytes = sink_->AllowsWideWindows() ? wide : std::min(held / 2, kNarrowBytes);
   const size_t most = std::max<size_t>(1, bytes >> scale);
   return static_cast<uint16_t>(std::min<size_t>(window, most));
 }

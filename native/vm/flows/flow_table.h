@@ -57,6 +57,8 @@ class FlowSink {
   [[nodiscard]] virtual bool WantsMarks() const { return true; }
   // No backup is active, and each holds as much of a connection's input as this replica does.
   [[nodiscard]] virtual bool AllowsWideWindows() const { return false; }
+  // Output has recently waited long for the backups.
+  [[nodiscard]] virtual bool RespondsSlowly() const { return false; }
   // How long the guest has been at work, in all, or has waited for a processor; negative: not
   // known. Seldom asked.
   [[nodiscard]] virtual Nanoseconds GuestBusy() { return -1; }
