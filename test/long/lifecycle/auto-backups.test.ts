@@ -14,12 +14,12 @@ void t.test('backups become active, and passive again', { skip: whyNoNamespaces(
   const cluster = await LiveCluster.init(t, '--fabric', 'tcp');
   t.match(await cluster.up(), { status: 0 });
   t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
-  const tolerated = new Set<number | undefined>();
+  const lapses: unknown[] = [];
   const becomes = (passive: number): Promise<boolean> =>
     waitUntil(
       async () => {
         const { backups, protection } = await cluster.primary();
-        tolerated.add(protection?.tolerated);
+        if (protection?.tolerated !== 1) lapses.push({ at: Date.now(), protection, backups });
         return backups?.passive.length === passive && backups.reason === 'cheaper';
       },
       { timeoutMs: 150_000, everyMs: 20 },
@@ -39,7 +39,7 @@ void t.test('backups become active, and passive again', { skip: whyNoNamespaces(
   const asked = redisCli(cluster, '-r', '500', 'TIME');
   t.ok(await becomes(2), 'for responses that differ');
   await asked;
-  t.same([...tolerated], [1]);
+  t.same(lapses, [], 'the VM is protected throughout');
   await expectNothingLost(t, client);
 });
 
