@@ -11,6 +11,7 @@ import type {
 } from '../api/admin/status.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
+import { listed } from '../lib/names.js';
 import { falconCommand } from '../lib/shell.js';
 import { formatBytes, formatDuration } from '../lib/units.js';
 import { reachLines } from '../operations/lifecycle/reach.js';
@@ -90,7 +91,7 @@ function hardwareLines(rows: readonly StatusRow[]): string[] {
   }
   const [only] = kinds.keys();
   if (kinds.size <= 1) return only === undefined ? [] : [`the VM has ${only}`];
-  const each = [...kinds].map(([kind, nodes]) => `${nodes.join(' and ')}: ${kind}`);
+  const each = [...kinds].map(([kind, nodes]) => `${listed(nodes)}: ${kind}`);
   return [
     `ACCELERATOR_DIFFERS: failover needs the same accelerator, vCPUs, memory and disks on all hosts: ${each.join('; ')}`,
   ];
@@ -142,7 +143,7 @@ function silentLanLines(directory: string, status: ReplicaStatus): string[] {
       : `Check the link and the firewall on ${node}.`;
   return [
     '',
-    `LAN_SILENT: ${node}'s tap receives no frames for the VM, unlike that of ${others.join(' and ')}. ${cause}`,
+    `LAN_SILENT: ${node}'s tap receives no frames for the VM, unlike that of ${listed(others)}. ${cause}`,
   ];
 }
 

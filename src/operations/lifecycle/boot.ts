@@ -3,6 +3,7 @@ import { nodeNamed } from '../../api/directory/cluster.js';
 import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { listed } from '../../lib/names.js';
 import type { Output } from '../output.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { awaitedLine } from '../observe/wait-reasons.js';
@@ -46,8 +47,8 @@ export async function forceBoot(
   const { waitsFor } = await place.host(leader).ask('boot', { members: names, from });
   output.out(
     waitsFor.length === 0
-      ? `${behind ? 'the VM continues with the remaining guest' : 'the VM boots again'}; the state of ${names.join(' and ')} is discarded`
-      : `the state of ${names.join(' and ')} is discarded; the VM waits for ${waitsFor.join(' and ')}`,
+      ? `${behind ? 'the VM continues with the remaining guest' : 'the VM boots again'}; the state of ${listed(names)} is discarded`
+      : `the state of ${listed(names)} is discarded; the VM waits for ${listed(waitsFor)}`,
   );
 }
 

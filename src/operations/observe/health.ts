@@ -11,6 +11,7 @@ import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
+import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
@@ -53,7 +54,7 @@ export async function checkHealth(cluster: OpenCluster, rows: readonly StatusRow
     return { state: 'STOPPED', reason: 'the replicas were stopped', remedy };
   const absent = rows.filter((_row, i) => fates[i] !== 'unknown').map(({ node }) => node);
   const reason =
-    absent.length === rows.length ? 'no replica is running' : `${absent.join(' and ')} are not running`;
+    absent.length === rows.length ? 'no replica is running' : `${listed(absent)} are not running`;
   return { state: 'DOWN', reason: [reason, ...rows.flatMap(endLines)].join('; '), remedy };
 }
 
@@ -161,7 +162,7 @@ function outageText(what: string, primary: ReplicaStatus, { outage, members }: V
     return `${what} runs, but its host is cut off from the LAN${because(members)}`;
   const names = awaited(primary);
   if (names.length === 0) return `${what} waits for a member with the newest state${because(members)}`;
-  return `${what} waits for the newest state, last known on ${names.join(' and ')}`;
+  return `${what} waits for the newest state, last known on ${listed(names)}`;
 }
 
 function remedyOf(place: ClusterPlace, rows: readonly StatusRow[], primary: ReplicaStatus): string | null {

@@ -3,6 +3,7 @@ import { verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
 import type { MemberStanding, MemberVerdict } from '../../guest/verdict.js';
 import { primaryOf } from '../replicas.js';
+import { listed } from '../../lib/names.js';
 
 const standingTexts: Readonly<Record<MemberStanding, string | null>> = {
   'in-sync': null,
@@ -30,6 +31,6 @@ export function faultsText(members: readonly MemberVerdict<string>[]): string {
     if (text !== null) groups.set(text, [...(groups.get(text) ?? []), node]);
   }
   return [...groups]
-    .map(([text, nodes]) => `${nodes.join(' and ')} ${nodes.length === 1 ? 'is' : 'are'} ${text}`)
+    .map(([text, nodes]) => `${listed(nodes)} ${nodes.length === 1 ? 'is' : 'are'} ${text}`)
     .join(', ');
 }
