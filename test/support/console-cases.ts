@@ -11,13 +11,15 @@ import type { LiveCluster } from './live-cluster.js';
 const reprint = '\x12';
 
 export async function untilProtected(cluster: LiveCluster): Promise<void> {
+  const timeoutMs = 90_000;
   const isProtected = async (): Promise<boolean> => {
-    const { protection, sync } = await cluster.primary();
+    // After a reboot, no primary serves until the guest has booted.
+    const { protection, sync } = await cluster.primary(0, timeoutMs);
     return (
       protection?.members.every(({ standing }) => standing === 'in-sync') === true && sync.active === null
     );
   };
-  if (!(await waitUntil(isProtected, { timeoutMs: 90_000, everyMs: 100 }))) throw new Error('not protected');
+  if (!(await waitUntil(isProtected, { timeoutMs, everyMs: 100 }))) throw new Error('not protected');
 }
 
 /** Kills the primary the moment that it has echoed the input. */
