@@ -17,7 +17,7 @@ import type { Output } from '../output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, progressText, syncStatus } from '../observe/wait-reasons.js';
+import { bootWaitLines, progressOf, progressText, syncStatus } from '../observe/wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {
@@ -37,7 +37,7 @@ export async function waitForService(
   const { vm } = place.config;
   const limitMs =
     boundsOf(place).primaryWaitMs + (vm.kind === 'qemu' ? vm.readyTimeoutMs + vm.quorumReadyWaitMs : 0);
-  const end = monotonicMs() + limitMs;
+  let end = monotonicMs() + limitMs;
   const progress = new Progress(output, interrupt);
   for (;;) {
     interrupt.check();
@@ -58,6 +58,8 @@ export async function waitForService(
     const waits = longWait(place, rows);
     if (waits !== null) return waits;
     await failIfOneEnded(place, rows);
+    // The VM serves, and the primary limits the wait for the initial sync (`timeouts.initialSyncMs`).
+    if (open && primary.starting === true) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
     const isSilent = open && primary.starting !== true && vm.kind === 'qemu';
     const silence = isSilent ? `the VM runs, port ${vm.port} does not answer` : null;
     if (monotonicMs() >= end)
@@ -80,6 +82,7 @@ export async function waitForReplica(
   const limitMs = boundsOf(place).primaryWaitMs + boundsOf(place).adminSyncMs;
   let end = monotonicMs() + limitMs;
   const progress = new Progress(output, interrupt);
+  const furthest = new Map<string, number>();
   for (;;) {
     interrupt.check();
     const rows = await fetchAll(place);
@@ -98,7 +101,8 @@ export async function waitForReplica(
     if (status !== undefined) failIfRefused(status);
     failIfIncompatible(node.name, primaryOf(rows));
     const now = monotonicMs();
-    if (primaryOf(rows)?.sync.queued?.includes(node.name) === true) end = now + limitMs;
+    const isQueued = primaryOf(rows)?.sync.queued?.includes(node.name) === true;
+    if (isQueued || resyncAdvances(primaryOf(rows), furthest)) end = now + limitMs;
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
     const state = `${text}${fillText(rows, node.name)}`;
     if (now >= end)
@@ -109,6 +113,20 @@ export async function waitForReplica(
     progress.report(syncStatus(primaryOf(rows)) ?? `waiting for ${node.name} to join`);
     await interrupt.pause(boundsOf(place).pollMs);
   }
+}
+
+/**
+ * Whether the primary's resync has got further than ever. `furthest` keeps the most bytes seen of each
+ * member's rounds, so that a resync that keeps starting again does not count.
+ */
+function resyncAdvances(primary: ReplicaStatus | null, furthest: Map<string, number>): boolean {
+  const active = primary?.sync.active ?? null;
+  if (active === null) return false;
+  const round = `${active.peer} ${active.rounds}`;
+  const bytes = progressOf(active)?.bytes ?? 0;
+  if (bytes <= (furthest.get(round) ?? 0)) return false;
+  furthest.set(round, bytes);
+  return true;
 }
 
 /** How the replica takes part again; null: it does not yet. `primary` is null if it cannot be asked from here. */
