@@ -144,15 +144,18 @@ export class HostRules {
 
   /**
    * Decides about a fatal host error. If several members fail together, the one with the lowest id keeps its
-   * guest.
+   * guest. A backup that is loading a checkpoint is eligible again in a moment, so the decision waits for it
+   * for up to one grace period.
    */
   private decideFailing({ now, own, others, decide }: Step, incident: Incident): void {
     const keepsGuest = (member: Member): boolean =>
       isEligible(member) &&
       !hasGuestFault(member) &&
       (!member.faults.includes('HOST_FAILING') || member.node < own.node);
+    const isLoading = ({ phase }: Member): boolean => phase === 'applying';
     if (own.phase !== 'running') decide('note', incident, 'there is no guest here');
     else if (others.some(keepsGuest)) decide('freeze', incident, 'another member has the same guest');
+    else if (others.some(isLoading) && now < incident.since + this.options.graceMs) return;
     else decide('note', incident, 'no other member has a consistent guest, so this one keeps running');
     this.failing = null;
     this.degrade(now, incident);

@@ -3,7 +3,7 @@
  *
  *   new                          a fresh core, and no faults
  *   is WORD...                   member 1 `serves`, is `whole`, `stale`, `backlogged`, `booting` or `frozen`; the others, as in `fit=0,2`, are
- *                                `fit`, `live`, `holders`, `passive`, `owing`, `serving` or `receiving` (clients' frames)
+ *                                `fit`, `live`, `loading` (a checkpoint), `holders`, `passive`, `owing`, `serving` or `receiving` (clients' frames)
  *   has N FAULT...               the faults in a member's report
  *   peer N FAULT|none            what it announces
  *   see SCOPE SEVERITY [SOURCE]; well SOURCE; mended; contradicted N...
@@ -41,9 +41,9 @@ export function clusterFrom(words: readonly string[], faults: readonly Fault[][]
     return {
       node,
       faults: faults[node] ?? [],
-      phase: is('fit', 'live') ? 'running' : null,
+      phase: is('loading') ? 'applying' : is('fit', 'live') ? 'running' : null,
       inSync: is('fit'),
-      mayHaveGuest: is('fit', 'live', 'holders'),
+      mayHaveGuest: is('fit', 'live', 'loading', 'holders'),
       passive: is('passive'),
       serves: is('serving'),
       owesResponse: is('owing'),
