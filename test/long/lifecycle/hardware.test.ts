@@ -110,9 +110,9 @@ async function expectBusyDevicesSurvive(t: Test, { cluster, shell, cdrom }: Rig)
   const reader = `dd if=${cdrom.device} iflag=direct ${direct} | md5sum | grep -v ${cdrom.md5}`;
   const random = 'head -c 64 /dev/hwrng | wc -c | grep -vx 64';
   const loop = (body: string): string => `while [ ! -e /tmp/stop ]; do ${body}; done >>/tmp/wrong 2>&1 &`;
-  await shell(`for n in 0 1 2 3; do ${loop(writer)} done; ${loop(reader)} ${loop(random)}`);
   const lines = Array.from({ length: 100_000 }, (_, i) => i + 1).join('\n');
   await shell('seq 100000 >/tmp/lines');
+  await shell(`for n in 0 1 2 3; do ${loop(writer)} done; ${loop(reader)} ${loop(random)}`);
   for (let round = 0; round < 2; round++) {
     await untilProtected(cluster);
     t.equal(md5(await shell('cat /tmp/lines')), md5(lines), 'large TCP writes arrive');
