@@ -1,5 +1,6 @@
 /** The fleet as tables for people. */
 import type { FleetEvent, FleetHost, FleetVm } from '../api/admin/fleet.js';
+import { listed } from '../lib/names.js';
 import { formatDuration } from '../lib/units.js';
 import { aligned } from './columns.js';
 
@@ -41,7 +42,7 @@ function protection({ members, moving, lacks }: FleetVm): string {
     return `${moving.node} is started on ${moving.host} again`;
   if (moving !== null) return `${moving.node} goes from ${moving.from} to ${moving.host}`;
   const away = members.filter(({ state }) => state === 'away').map(({ host }) => host);
-  if (away.length > 0) return `no report from its replica on ${away.join(' and ')}`;
+  if (away.length > 0) return `no report from its replica on ${listed(away)}`;
   if (members.some(({ state }) => state === 'stopped')) return 'stopped';
   return members.some(({ state }) => state === 'filling') ? 'initial sync in progress' : 'full';
 }

@@ -3,6 +3,7 @@ import type { NodeConfig } from '../api/config/config.js';
 import type { Host } from '../hosts/host.js';
 import type { PortProbeStep } from '../hosts/port-probe.js';
 import { asFalconError } from '../lib/errors.js';
+import { listed } from '../lib/names.js';
 import { addressesOf, pathsBetween } from '../paths/pairs.js';
 import type { Path } from '../paths/pairs.js';
 
@@ -75,7 +76,7 @@ function preferredFinding({ name, port }: Place, tried: readonly (readonly Tried
   return {
     what,
     state: 'good',
-    found: `TCP port ${port} of ${[...used].join(' and ')} is reachable`,
+    found: `TCP port ${port} of ${listed([...used])} is reachable`,
     remedy: '',
   };
 }
@@ -92,13 +93,13 @@ function fallbackFindings({ name, port }: Place, tried: readonly (readonly Tried
   if (blocked.length > 0)
     return [{ what, state: 'warning', found: blockedPaths(port, blocked), remedy: firewallRemedy(name) }];
   const sources = fallbacks.flat().flatMap(({ from, why }) => (why === null ? [from] : []));
-  return [{ what, state: 'good', found: `it is reachable from ${sources.join(' and ')}`, remedy: '' }];
+  return [{ what, state: 'good', found: `it is reachable from ${listed(sources)}`, remedy: '' }];
 }
 
 function blockedPaths(port: number, blocked: readonly Tried[]): string {
   const textOf = (address: string): string => {
     const who = blocked.filter(({ to }) => to === address).map(({ by, why }) => `${by} (${why})`);
-    return `TCP port ${port} of ${address} is blocked for ${who.join(' and ')}`;
+    return `TCP port ${port} of ${address} is blocked for ${listed(who)}`;
   };
   return [...new Set(blocked.map(({ to }) => to))].map(textOf).join('; ');
 }

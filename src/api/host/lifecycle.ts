@@ -10,6 +10,7 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
+import { listed } from '../../lib/names.js';
 import { whyNotPrivate } from '../../lib/private.js';
 import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../../lib/processes.js';
 import { falconCommand } from '../../lib/shell.js';
@@ -72,7 +73,7 @@ function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
   if (down.length === 0) return '';
   const names = down.map(({ name }) => name);
   const commands = names.map((name) => falconCommand('up', place.directory, '--node', name));
-  return `; ${names.join(' and ')} not: ${commands.join(', then ')}`;
+  return `; ${listed(names)} not: ${commands.join(', then ')}`;
 }
 
 /**

@@ -6,6 +6,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
+import { listed } from '../../lib/names.js';
 import { waitUntil } from '../../lib/time.js';
 import { judgeDisks } from './disk-verdict.js';
 import type { DiskVerdict } from './disk-verdict.js';
@@ -40,7 +41,7 @@ export async function checkDisks(
   if (verdict.open.length > 0)
     throw new FalconError(
       'DISKS_DIFFER',
-      `Falcon cannot determine whether ${primary} or ${verdict.open.join(' and ')} is right. Make the one that you trust primary (falcon transfer-leader), then resync the others (falcon sync --whole)`,
+      `Falcon cannot determine whether ${primary} or ${listed(verdict.open)} is right. Make the one that you trust primary (falcon transfer-leader), then resync the others (falcon sync --whole)`,
     );
   let leader = primary;
   const { damaged } = verdict;

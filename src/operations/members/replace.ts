@@ -13,6 +13,7 @@ import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import { requireCpu } from '../create/cpu-choice.js';
@@ -153,7 +154,7 @@ function whoServes(rows: readonly StatusRow[]): ReplicaStatus {
   if (waited.length > 0)
     throw new FalconError(
       'MEMBER_REFUSED',
-      `the VM waits for ${waited.map((member) => member.name).join(' and ')}; if that replica is lost, discard its state first (falcon boot)`,
+      `the VM waits for ${listed(waited.map((member) => member.name))}; if that replica is lost, discard its state first (falcon boot)`,
     );
   if (primary !== null && verdictOf(primary).outage === 'stopped')
     throw new FalconError(

@@ -1,5 +1,6 @@
 /** A backup schedule and its troubles, in words. */
 import type { ScheduleStatus, StatusRow } from '../../api/admin/status.js';
+import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { formatDuration } from '../../lib/units.js';
 import { answered } from '../replicas.js';
@@ -52,7 +53,7 @@ export function scheduleProblem(
     return found.length === 0
       ? null
       : { text: found.join('; '), remedy: falconCommand('points list', directory) };
-  const text = `${unable.map(({ node }) => node).join(' and ')} would not run the scheduled backup`;
+  const text = `${listed(unable.map(({ node }) => node))} would not run the scheduled backup`;
   return { text: [text, ...found].join('; '), remedy: falconCommand('schedule', directory, '--to', target) };
 }
 

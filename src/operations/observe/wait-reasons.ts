@@ -6,6 +6,7 @@ import type {
   DiskProgressStatus,
   ReplicaStatus,
 } from '../../api/admin/status.js';
+import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import type { StepStatus } from '../../lib/step-status.js';
 import { formatBytes, formatDuration } from '../../lib/units.js';
@@ -20,7 +21,7 @@ export function bootWaitLines(
     const again = wait.boots === 0 ? '' : `; the last ${wait.boots} boots failed early`;
     return ['', `${node} is primary, and no guest runs: the VM boots at ${wait.bootAt ?? 'once'}${again}`];
   }
-  const names = wait.members.map(({ name }) => name).join(' and ');
+  const names = listed(wait.members.map(({ name }) => name));
   const follows = (name: string): boolean => protection != null && memberIn(protection, name).votes;
   if (wait.members.every(({ name }) => follows(name))) return ['', ...lostStateLines(directory, node, wait)];
   return [
@@ -69,8 +70,8 @@ export function awaitedLine({ name, connected, trouble, wholeAt, disks }: Awaite
 
 /** null: no resync waits for its turn. */
 export function queuedText(primary: ReplicaStatus | null): string | null {
-  const names = primary?.sync.queued?.join(' and ');
-  return names === undefined ? null : `the resync of ${names} is queued behind other VMs`;
+  const names = primary?.sync.queued;
+  return names === undefined ? null : `the resync of ${listed(names)} is queued behind other VMs`;
 }
 
 /** Of the resync that the primary runs or has queued; null: there is none. */
