@@ -688,7 +688,7 @@ export const defaultBounds = {
   /** Progress is drawn so often on a terminal. Elsewhere the time between two lines doubles up to the second. */
   progressDrawMs: 200,
   progressGapMaxMs: 60_000,
-  /** A command that needs the primary waits this long for an election to end. */
+  /** A command that needs the primary waits this long for an election and its failover to end. */
   electionWaitMs: 5_000,
   /** How often a replica looks for limits that its guest has met, and how seldom it repeats the event for one. */
   limitLookMs: 5_000,

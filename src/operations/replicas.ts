@@ -50,12 +50,16 @@ export async function fetchAll(
   return nodes.map(({ name }) => rows.get(name)!);
 }
 
-/** As fetchAll, for a command that needs the primary: it waits out an election, unless no majority runs. */
+/**
+ * As fetchAll, for a command that needs the primary. It waits out an election, unless no majority runs, and the failover that
+ * follows. A primary whose lease has lapsed on a busy host reports a failover too.
+ */
 export async function fetchElected(cluster: OpenCluster): Promise<StatusRow[]> {
   let rows: StatusRow[] = [];
   const isSettled = async (): Promise<boolean> => {
     rows = await fetchAll(cluster);
-    if (primaryOf(rows) !== null) return true;
+    const primary = primaryOf(rows);
+    if (primary !== null) return primary.protection?.outage !== 'failover';
     const running = answered(rows).flatMap(({ node, peers }) => [
       node,
       ...peers.filter((peer) => isHeard(peer, boundsOf(cluster))).map(({ name }) => name),
