@@ -210,7 +210,9 @@ const qemuVmSchema = z.strictObject({
     ),
   readyTimeoutMs: milliseconds(second, hour)
     .default(120 * second)
-    .describe('How long the guest may take to become ready.'),
+    .describe(
+      'How long the guest may take to become ready. A guest with disks keeps booting after that, and only `falcon up` stops waiting.',
+    ),
   quorumReadyWaitMs: milliseconds(0, hour)
     .default(15 * second)
     .describe(

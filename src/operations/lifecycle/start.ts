@@ -19,7 +19,7 @@ import { fetchAll } from '../replicas.js';
 import { pinSlots } from '../hardware/shape-sync.js';
 import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
-import { waitForReplica, waitForService } from './waiting.js';
+import { StillStartingError, waitForReplica, waitForService } from './waiting.js';
 
 export interface StartParams {
   /** Start this replica alone. */
@@ -123,7 +123,8 @@ async function serve(
     if (!foreground) return code;
     await stay(started, interrupt, output);
   } catch (error) {
-    await undoStart(started.place, nodesOf(started), adopts, output.say);
+    if (foreground || !(error instanceof StillStartingError))
+      await undoStart(started.place, nodesOf(started), adopts, output.say);
     throw error;
   }
   if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);

@@ -28,6 +28,16 @@ export interface Waited {
   readonly connected?: boolean;
 }
 
+/** The wait has ended, but the guest may be checking its disks, which can take any time. It must not be stopped. */
+export class StillStartingError extends FalconError {
+  constructor(detail: string) {
+    super(
+      'START_FAILED',
+      `${detail}; the guest keeps running: falcon console shows it, and falcon down stops it`,
+    );
+  }
+}
+
 /** Waits for an open gate and the initial sync, or until the VM waits for an absent member. Errors: START_FAILED with what the log of the failed one says, INTERRUPTED. */
 export async function waitForService(
   place: OpenCluster,
@@ -62,11 +72,12 @@ export async function waitForService(
     if (open && primary.starting === true) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
     const isSilent = open && primary.starting !== true && vm.kind === 'qemu';
     const silence = isSilent ? `the VM runs, port ${vm.port} does not answer` : null;
-    if (monotonicMs() >= end)
-      throw new FalconError(
-        'START_FAILED',
-        `not serving after ${Math.round(limitMs / 1000)} s: ${silence ?? details(rows)}`,
-      );
+    if (monotonicMs() >= end) {
+      const detail = `not serving after ${Math.round(limitMs / 1000)} s: ${silence ?? details(rows)}`;
+      const runs = isSilent || primary?.guest.state === 'booting';
+      const hasDisks = vm.kind === 'qemu' && vm.disks.length > 0;
+      throw runs && hasDisks ? new StillStartingError(detail) : new FalconError('START_FAILED', detail);
+    }
     progress.report(silence ?? startStatus(primary));
     await interrupt.pause(boundsOf(place).pollMs);
   }

@@ -1,9 +1,9 @@
-/** `falcon up` with guests: after all hosts were killed, with a QEMU that fails, and interrupted. */
+/** `falcon up` with guests: after all hosts were killed, with a QEMU that fails, interrupted, and with a slow guest. */
 import t from 'tap';
 
 import { runsWith, signal } from '../../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
-import { LiveCluster } from '../../support/live-cluster.js';
+import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { served } from '../../support/serving.js';
 
@@ -42,5 +42,18 @@ t.test('a start that fails, and one that is interrupted, leave nothing', skip, a
   );
   for (const pid of cluster.processes()) if (runsWith(pid, ['up', cluster.directory])) signal(pid, 'SIGINT');
   t.match(await started, { status: 130 });
+  t.same(cluster.leftovers(), []);
+});
+
+t.test('a guest with disks that is slow to start is not stopped', skip, async (t) => {
+  const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'slow', '--disk', '64M');
+  // The guest has no agent, so it boots for ever, as it might while it checks a large file system.
+  cluster.configure(({ vm, timeouts }) => ({
+    vm: { ...vm, ready: 'agent', readyTimeoutMs: 1000, quorumReadyWaitMs: 0 },
+    timeouts: { ...timeouts, servingMs: 20_000 },
+  }));
+  t.match(await cluster.up(), { status: 1, err: /START_FAILED.*the guest keeps running/ });
+  t.ok((await cluster.replicas()).some(({ guest }) => guest.state === 'booting'));
+  t.match(await falcon('down', cluster.directory, '--timeout', '0'), { status: 0 });
   t.same(cluster.leftovers(), []);
 });
