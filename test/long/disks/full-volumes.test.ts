@@ -115,7 +115,8 @@ const sharedMemoryFills: Step = async (t, bed) => {
 };
 
 void t.test('full volumes', { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false, timeout }, async (t) => {
-  const args = ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M', '--backups', 'passive'];
+  // With `--backups passive`, input would bypass the log, and fill neither its volume nor its memory.
+  const args = ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M', '--backups', 'auto'];
   const bed = await Bed.start(t, args, {
     volumes: true,
     prepare: (cluster) => {
