@@ -10,7 +10,7 @@ import { loadConfig } from '../../src/api/directory/cluster.js';
 import { findProcesses } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from './directory.js';
-import { runLong } from './live-cluster.js';
+import { LiveCluster, runLong } from './live-cluster.js';
 
 type Test = Parameters<Parameters<typeof t.test>[0]>[0];
 
@@ -35,15 +35,21 @@ export function leftovers(): string[] {
 export function trackDemo(t: Test): { readonly env: NodeJS.ProcessEnv; leftovers(): string[] } {
   const directory = temporaryDirectory(t);
   let id: string | undefined;
+  const clusters = (): string[] =>
+    named(directory, /^falcon-demo-/)
+      .map((name) => join(directory, name, 'c'))
+      .filter(
+        (cluster) => (statSync(join(cluster, 'falcon.json'), { throwIfNoEntry: false })?.size ?? 0) > 0,
+      );
   // The demo removes its configuration when it exits.
   const timer = setInterval(() => {
-    for (const name of named(directory, /^falcon-demo-/)) {
-      const cluster = join(directory, name, 'c');
-      const bytes = statSync(join(cluster, 'falcon.json'), { throwIfNoEntry: false })?.size ?? 0;
-      if (bytes > 0) id ??= loadConfig(cluster).cluster.slice(-8);
-    }
+    for (const cluster of clusters()) id ??= loadConfig(cluster).cluster.slice(-8);
   }, 100);
-  t.teardown(() => clearInterval(timer));
+  t.teardown(() => {
+    clearInterval(timer);
+    // A test that times out ends before its demo has stopped the daemons.
+    for (const cluster of clusters()) LiveCluster.at(cluster).clear();
+  });
   return {
     env: { TMPDIR: directory },
     leftovers() {

@@ -87,6 +87,11 @@ export class LiveCluster {
     return cluster;
   }
 
+  /** A cluster that another program has created. */
+  static at(directory: string): LiveCluster {
+    return new LiveCluster({ directory, config: loadConfig(directory) });
+  }
+
   get directory(): string {
     return this.place.directory;
   }
