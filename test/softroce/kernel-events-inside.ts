@@ -125,6 +125,7 @@ class Bed {
 
 const teardowns: (() => void)[] = [];
 let failed = false;
+let directory: string | undefined;
 try {
   let bed!: Bed;
   await step('a replica listens to the kernel', async () => {
@@ -139,6 +140,7 @@ try {
       },
     );
     bed = new Bed(cluster);
+    directory = cluster.live.directory;
     await cluster.primary();
     cluster.keepAsking();
     await cluster.goesOn();
@@ -170,6 +172,9 @@ try {
   });
 } catch {
   failed = true;
+  if (directory !== undefined)
+    for (const node of ['h1', 'h2', 'h3'])
+      comment(readFileSync(nodePaths(directory, node).log, 'utf8').slice(-3000));
 }
 process.stdout.write(`1..${points}\n`);
 for (const handler of teardowns) handler();
