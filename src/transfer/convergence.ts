@@ -43,6 +43,10 @@ export function delaysClients(last: Rounds, options: TransferOptions): boolean {
   return last.rounds === 0 || (last.pendingPages > options.copiedPages && !fitsSparePause(last, options));
 }
 
+function shrinks({ roundPages, pendingPages }: Rounds): boolean {
+  return pendingPages * 10 <= roundPages * 8;
+}
+
 /**
  * Like `nextRound`, for a backup that protection does not need: the guest is never throttled, and the final
  * round must be short.
@@ -53,18 +57,26 @@ export function nextSpareRound(last: Rounds, options: TransferOptions): 0 | null
   return fits && expectedFinalRoundMs(last) <= options.pauseMaxMs * sparePauseShare ? null : 0;
 }
 
+/**
+ * Like `nextSpareRound`, for an initial sync, which is never aborted. Behind a slow link its rounds may never
+ * get short, so it also ends once they stop shrinking, if the final round can be sent from a copy.
+ */
+export function nextInitialSpareRound(last: Rounds, options: TransferOptions): 0 | null {
+  if (!shrinks(last) && 2 * last.pendingPages <= options.copiedPages) return null;
+  return nextSpareRound(last, options);
+}
+
 /** Returns the throttle for another pre-copy round, or null to pause the guest for the final round. */
 export function nextRound(
   last: Rounds,
   { settledPages, roundsMax, pauseMaxMs }: TransferOptions,
 ): number | null {
-  const { rounds, roundPages, roundMs, pendingPages, throttle } = last;
+  const { rounds, roundMs, pendingPages, throttle } = last;
   if (rounds === 0 || pendingPages <= settledPages) return null;
-  const shrinks = pendingPages * 10 <= roundPages * 8;
-  if (shrinks && rounds < roundsMax) return throttle;
+  if (shrinks(last) && rounds < roundsMax) return throttle;
   const budgetMs = pauseMaxMs * pauseShare;
   if (expectedFinalRoundMs(last) <= budgetMs) return null;
   // A short round is a poor measure of the link's speed, so the throttle is not raised yet.
   if (roundMs <= budgetMs && rounds < roundsMax) return throttle;
-  return throttleSteps.find((step) => step > throttle) ?? (shrinks ? throttle : null);
+  return throttleSteps.find((step) => step > throttle) ?? (shrinks(last) ? throttle : null);
 }

@@ -14,7 +14,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
-import { delaysClients, nextRound, nextSpareRound } from './convergence.js';
+import { delaysClients, nextInitialSpareRound, nextRound, nextSpareRound } from './convergence.js';
 import { sum } from './repair-slices.js';
 import type { RepairSlices } from './repair-slices.js';
 import { whyNoLongerSource, SourceSession } from './session.js';
@@ -385,7 +385,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     const hurry = !spare && this.based && isBrief(this.reason);
     const brief = hurry && this.host.setting.changedSince(this.peer) <= 2 * settledPages;
     if (this.rounds === 0 && !brief) return this.round(this.based ? 'since-base' : 'resident', false);
-    const throttle = (spare ? nextSpareRound : nextRound)(this, this.host.options);
+    const next = dispensable ? nextSpareRound : spare ? nextInitialSpareRound : nextRound;
+    const throttle = next(this, this.host.options);
     if (throttle !== null) {
       if (dispensable && this.rounds >= 2 * this.host.options.roundsMax) return this.end(tooSlow);
       this.setThrottle(throttle);

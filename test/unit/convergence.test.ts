@@ -1,7 +1,12 @@
 /** A resync against a model of a guest that dirties pages, and of a link that carries them. */
 import t from 'tap';
 
-import { delaysClients, nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
+import {
+  delaysClients,
+  nextInitialSpareRound,
+  nextRound,
+  nextSpareRound,
+} from '../../src/transfer/convergence.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 
 const options = transferOptions(0);
@@ -51,4 +56,12 @@ void t.test("a spare backup's pause is planned for the slowest round, not for th
   t.ok(delaysClients(large, options), 'the guest would wait for a round that is not copied');
   t.notOk(delaysClients({ ...large, slowestPageMs: 0.004 }, options), 'but not long on a fast link');
   t.ok(delaysClients({ ...last, rounds: 0, pendingPages: 1 }, options), 'nor is a first round copied');
+});
+
+void t.test("a spare backup's initial sync ends behind a link that the guest outpaces", async (t) => {
+  const last = { rounds: 3, roundPages: 1000, roundMs: 1600, throttle: 0, slowestPageMs: 1.6 };
+  t.equal(nextInitialSpareRound({ ...last, pendingPages: 500 }, options), 0, 'not while its rounds shrink');
+  t.equal(nextInitialSpareRound({ ...last, pendingPages: 1000 }, options), null);
+  const large = { ...last, pendingPages: options.copiedPages };
+  t.equal(nextInitialSpareRound(large, options), 0, 'nor if the guest might have to wait for the link');
 });
