@@ -7,7 +7,7 @@ import t from 'tap';
 
 import { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import type { ReplicaStatus, StatusRow } from '../../../src/api/admin/status.js';
-import { formats } from '../../../src/lib/formats.js';
+import { formats, version as ownVersion } from '../../../src/lib/formats.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';
@@ -111,7 +111,7 @@ t.test('a VM on three machines', skip, async (t) => {
     t.match(machines.ssh(leaving, `systemctl stop falcond@${cluster}`), { status: 0 });
     t.match(
       machines.ssh(leaving, `journalctl -u falcond@${cluster} -o cat`).out,
-      /has transferred leadership/,
+      /handing over to h.[^]*this replica is not the primary/,
     );
     await expectServed(t, client);
     t.notMatch(
@@ -130,7 +130,7 @@ t.test('a VM on three machines', skip, async (t) => {
     await machines.boot(leaving);
     t.match(
       machines.ssh(leaving, `journalctl -b -1 -u falcond@${cluster} -o cat`).out,
-      /has transferred leadership/,
+      /handing over to h.[^]*this replica is not the primary/,
     );
     t.ok(await whole(), 'its replica is back by itself');
     await expectServed(t, client);
@@ -284,7 +284,11 @@ t.test('a VM on three machines', skip, async (t) => {
     const [protocol, storage] = [formats.protocol.newest, formats.storage.newest];
     const versions = (): string[] => rows().map(({ version }) => version);
     const installed = versions();
-    t.match(installed, Array(3).fill(/^0\.1\.0\+\d{14}\+qemu\d/), 'which build it is');
+    t.match(
+      installed,
+      Array(3).fill(new RegExp(String.raw`^${ownVersion}\+\d{14}\+qemu\d`)),
+      'which build it is',
+    );
     // It speaks with nobody who runs now, and so it must not end a replica that does.
     install(
       'h1',
@@ -302,7 +306,7 @@ t.test('a VM on three machines', skip, async (t) => {
     install('h1', '0.0.9', { protocol: earlier, storage: { oldest: storage, newest: storage } }, true);
     t.match(falcon('restart'), { status: 3, err: /VERSION_MISMATCH.*0.0.9, which speaks version/ });
     for (const name of ['h1', 'h2', 'h3'])
-      install(name, '0.2.0', {
+      install(name, '0.8.0', {
         protocol: { oldest: protocol, newest: protocol + 1 },
         storage: { oldest: storage, newest: storage + 1 },
       });
@@ -311,7 +315,7 @@ t.test('a VM on three machines', skip, async (t) => {
     t.same(spoken(), [protocol, protocol, protocol]);
     const upgraded = falcon('restart', '--outdated');
     t.match(upgraded, { status: 0 }, upgraded.err);
-    t.same(versions(), ['0.2.0', '0.2.0', '0.2.0']);
+    t.same(versions(), ['0.8.0', '0.8.0', '0.8.0']);
     t.same(
       spoken(),
       [protocol + 1, protocol + 1, protocol + 1],
