@@ -414,6 +414,8 @@ export const defaultBounds = {
   /** From each of the kernel's sources, and the pause of one that has more. The rate leaves time for the job's periodic step. */
   kernelMessages: { perSecond: 300, burst: 8192, waitMaxMs: 10 },
   kernelFloodPauseMs: 1_000,
+  /** While the host watch is over its budget, it passes on one error of each kind in this time. */
+  kernelStormGapMs: 1_000,
   /** Input from the agent or readiness port. */
   guestPortBytes: { perSecond: 32 * 1024, burst: 32 * 1024, waitMaxMs: 1_000 },
   guestPortPieceBytes: 512,

@@ -170,6 +170,16 @@ for (const [kind, message] of [
   });
 }
 
+await t.test('host watch: other messages hide no error that is like an earlier one', async (t) => {
+  const { clock, job, log, observations } = watchRig(t);
+  log(fatalMessage);
+  clock.advance(60_000);
+  for (let i = 0; i < 5000 && !job.isOverBudget; i++) log('IN=eth0 OUT= PROTO=TCP');
+  t.ok(job.isOverBudget);
+  log(fatalMessage);
+  t.equal(observations.length, 2);
+});
+
 await t.test('host watch: a source that floods is closed, and read again later', async (t) => {
   const rig = watchRig(t);
   const { burst, perSecond } = bounds.kernelMessages;

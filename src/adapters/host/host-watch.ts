@@ -12,6 +12,7 @@ import { bounds } from '../../lib/bounds.js';
 import { Budget } from '../../lib/budget.js';
 import { messageOf } from '../../lib/errors.js';
 import type { SideJob } from '../../lib/side-job.js';
+import { monotonicMs } from '../../lib/time.js';
 import type { NativeAddon, NativeHostWatcher } from '../addon/native.js';
 
 export interface HostWatchOptions {
@@ -38,8 +39,8 @@ export class HostWatch {
   private readonly pauses = new Map<string, NodeJS.Timeout>();
   private readonly instance: string;
   private readonly job: SideJob;
-  /** The kinds of observation that have been passed on since the job went over its budget. */
-  private readonly passed = new Set<string>();
+  /** When an observation of each kind was last passed on. */
+  private readonly passedAt = new Map<string, number>();
   private counters: ReadonlyMap<string, number> = new Map();
   /** The last two scans: a failed device may leave sysfs before its error is read. */
   private devices: readonly ReadonlySet<string>[] = [];
@@ -122,10 +123,11 @@ export class HostWatch {
 
   /** A storm of errors is thinned out, but hides no error of another kind. */
   private pass(observation: Observation): void {
-    if (!this.job.isOverBudget) this.passed.clear();
     const kind = `${observation.source} ${observation.severity} ${observation.advisory === true}`;
-    if (this.passed.has(kind)) return;
-    this.passed.add(kind);
+    const now = monotonicMs();
+    const isRepeat = now < (this.passedAt.get(kind) ?? -Infinity) + bounds.kernelStormGapMs;
+    if (isRepeat && this.job.isOverBudget) return;
+    this.passedAt.set(kind, now);
     this.options.observed(observation);
   }
 
