@@ -35,7 +35,9 @@ export async function expectNothingLost(t: Test, client: RemoteClient): Promise<
 /** Asserts it; returns the client's last word. */
 export async function expectServed(t: Test, client: RemoteClient): Promise<Tally> {
   const { before, after } = await served(client);
-  t.ok(after.acked > before.acked, `${after.acked - before.acked} more writes acknowledged`);
+  t.ok(after.acked > before.acked, `${after.acked - before.acked} more writes acknowledged`, {
+    trouble: after.trouble,
+  });
   t.match(after, { wrong: 0, alive: true });
   t.same(after.trouble, []);
   return after;
