@@ -152,11 +152,14 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
     t.match(falcon('reload', '--restart'), { status: 0 });
   });
 
-  await step('new addresses when the old ones are gone', (t) => {
+  await step('new addresses when the old ones are gone', async (t) => {
+    // The VM is paused for as long as the operator takes, so the client keeps its connection without a request.
+    await client.say('rest', 60_000);
     changeAddresses('delete', '10.99.0');
     changeAddresses('add', '10.98.0');
     moveTo('10.98.0');
     t.match(falcon('reload', '--restart'), { status: 0 });
+    await client.say('write', 60_000);
   });
   await expectNothingLost(t, client);
 });
