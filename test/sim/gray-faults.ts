@@ -113,6 +113,9 @@ export async function spendTolerance(drill: Drill, faulty: readonly SimNode[]): 
   const victims = healthy.sort((a, b) => Number(engine.isPrimary(b)) - Number(engine.isPrimary(a)));
   for (const node of victims.slice(0, count)) drill.killSilently(node);
   drill.toleratedDeaths += count;
+  // With `hold`, output rightly waits while no backup that is left can load a checkpoint.
+  const lacksBackup = drill.hosts.filter(({ faults }) => !faults.loadsFail).length < 2;
+  if (drill.world.options.whenUnprotected === 'hold' && lacksBackup) mend(drill, faulty);
   await drill.served(
     `automatic recovery: ${count} tolerated hosts died beside a gray fault, and clients are not served`,
   );

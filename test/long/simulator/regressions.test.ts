@@ -44,3 +44,7 @@ void t.test('a primary without backups is partitioned after an answer', (t) => t
 void t.test('two changes of the lease have one count', (t) => t.resolves(runSeed(9501612)));
 void t.test('an operator gives up answers that were never committed', (t) => t.resolves(runSeed(8620280)));
 void t.test('the primary releases an in-sync entry at once', (t) => t.resolves(runSeed(8620744)));
+
+void t.test('held output resumes when the only backup can load a checkpoint again', (t) =>
+  t.resolves(runDrill(randomPlan(9300307))),
+);
