@@ -211,7 +211,7 @@ const qemuVmSchema = z.strictObject({
   readyTimeoutMs: milliseconds(second, hour)
     .default(120 * second)
     .describe(
-      'How long the guest may take to become ready. A guest with disks keeps booting after that, and only `falcon up` stops waiting.',
+      'How long the guest may take to become ready. A guest with disks keeps booting after that, and only `falcon up` stops waiting; with `--foreground` it also stops the guest.',
     ),
   quorumReadyWaitMs: milliseconds(0, hour)
     .default(15 * second)

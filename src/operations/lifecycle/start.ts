@@ -123,9 +123,10 @@ async function serve(
     if (!foreground) return code;
     await stay(started, interrupt, output);
   } catch (error) {
-    if (foreground || !(error instanceof StillStartingError))
-      await undoStart(started.place, nodesOf(started), adopts, output.say);
-    throw error;
+    // In the foreground, the replicas always end with the command.
+    if (error instanceof StillStartingError && !foreground) throw error;
+    await undoStart(started.place, nodesOf(started), adopts, output.say);
+    throw error instanceof StillStartingError ? error.whenStopped : error;
   }
   if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);
   await takeBack(started.place, nodesOf(started), output.say);

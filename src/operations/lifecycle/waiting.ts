@@ -28,13 +28,17 @@ export interface Waited {
   readonly connected?: boolean;
 }
 
-/** The wait has ended, but the guest may be checking its disks, which can take any time. It must not be stopped. */
+/** The wait has ended, but the guest may be checking its disks, which can take any time. */
 export class StillStartingError extends FalconError {
+  /** The same failure, for a caller that stops the guest nevertheless. */
+  readonly whenStopped: FalconError;
+
   constructor(detail: string) {
     super(
       'START_FAILED',
       `${detail}; the guest keeps running: falcon console shows it, and falcon down stops it`,
     );
+    this.whenStopped = new FalconError('START_FAILED', detail);
   }
 }
 

@@ -56,4 +56,9 @@ t.test('a guest with disks that is slow to start is not stopped', skip, async (t
   t.ok((await cluster.replicas()).some(({ guest }) => guest.state === 'booting'));
   t.match(await falcon('down', cluster.directory, '--timeout', '0'), { status: 0 });
   t.same(cluster.leftovers(), []);
+
+  const inForeground = await cluster.up('--foreground');
+  t.match(inForeground, { status: 1, err: /START_FAILED.*not serving/ });
+  t.notMatch(inForeground.err, /keeps running/, 'in the foreground, it ends with the command');
+  t.same(cluster.leftovers(), []);
 });
