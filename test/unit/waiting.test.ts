@@ -16,8 +16,12 @@ const syncMs = 10 * minute;
 const output = { out: (): void => undefined, say: (): void => undefined };
 const config = parseConfig({ ...threeHosts, vm: { kind: 'qemu', ready: 'agent' } });
 
-/** The VM serves, and h2's initial sync ends after `syncMs`. `bytesAt`: its progress until then. */
-function syncing(t: Test, bytesAt: (elapsedMs: number) => number): [OpenCluster, Interrupt] {
+/** The VM serves, and h2's initial sync ends after `syncMs`. `bytesAt` and `roundAt`: its progress until then. */
+function syncing(
+  t: Test,
+  bytesAt: (elapsedMs: number) => number,
+  roundAt: (elapsedMs: number) => number = () => 0,
+): [OpenCluster, Interrupt] {
   new MockClock(t).run();
   const interrupt = new Interrupt();
   t.teardown(() => interrupt.dispose());
@@ -27,7 +31,7 @@ function syncing(t: Test, bytesAt: (elapsedMs: number) => number): [OpenCluster,
     const starting = elapsedMs < syncMs;
     const progress = { bytes: bytesAt(elapsedMs), ofBytes: syncMs, leftMs: 1 };
     const row = rowsOf({ standings: starting ? { h2: 'syncing' } : {} }).find((one) => one.node === node)!;
-    const active = starting && node === 'h1' ? { peer: 'h2', rounds: 0, progress } : null;
+    const active = starting && node === 'h1' ? { peer: 'h2', rounds: roundAt(elapsedMs), progress } : null;
     return { ...row, admitted: true, starting, sync: { active } } as ReplicaStatus;
   };
   const host = (node: string): Host => ({ ask: () => Promise.resolve(statusOf(node)) }) as unknown as Host;
@@ -53,3 +57,16 @@ for (const [name, bytesAt] of Object.entries({
     await t.rejects(waitForReplica(cluster, config.nodes[1]!, interrupt, output), { code: 'START_FAILED' });
   });
 }
+
+void t.test('a member whose rounds never converge is not waited for', async (t) => {
+  const roundMs = 10_000;
+  const [cluster, interrupt] = syncing(
+    t,
+    (elapsedMs) => elapsedMs % roundMs,
+    (elapsedMs) => 1 + Math.floor(elapsedMs / roundMs),
+  );
+  await t.rejects(waitForReplica(cluster, config.nodes[1]!, interrupt, output), {
+    code: 'START_FAILED',
+    message: /the guest writes faster than the link carries/,
+  });
+});

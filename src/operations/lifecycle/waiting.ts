@@ -119,7 +119,9 @@ export async function waitForReplica(
     const isQueued = primaryOf(rows)?.sync.queued?.includes(node.name) === true;
     if (isQueued || resyncAdvances(primaryOf(rows), furthest)) end = now + limitMs;
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
-    const state = `${text}${fillText(rows, node.name)}`;
+    const outpaced = isOutpaced(primaryOf(rows)?.sync.active?.rounds ?? 0);
+    const cause = outpaced ? '; the guest writes faster than the link carries' : '';
+    const state = `${text}${fillText(rows, node.name)}${cause}`;
     if (now >= end)
       throw new FalconError(
         'START_FAILED',
@@ -132,16 +134,22 @@ export async function waitForReplica(
 
 /**
  * Whether the primary's resync has got further than ever. `furthest` keeps the most bytes seen of each
- * member's rounds, so that a resync that keeps starting again does not count.
+ * member's rounds, so that a resync that keeps starting again does not count. Neither does one that the
+ * guest outpaces.
  */
 function resyncAdvances(primary: ReplicaStatus | null, furthest: Map<string, number>): boolean {
   const active = primary?.sync.active ?? null;
-  if (active === null) return false;
+  if (active === null || isOutpaced(active.rounds)) return false;
   const round = `${active.peer} ${active.rounds}`;
   const bytes = progressOf(active)?.bytes ?? 0;
   if (bytes <= (furthest.get(round) ?? 0)) return false;
   furthest.set(round, bytes);
   return true;
+}
+
+/** Whether a resync has had more rounds than one that converges. A spare backup's initial sync has no limit. */
+function isOutpaced(rounds: number): boolean {
+  return rounds > 2 * bounds.transferRoundsMax;
 }
 
 /** How the replica takes part again; null: it does not yet. `primary` is null if it cannot be asked from here. */
