@@ -21,8 +21,9 @@
  *   service responds wrongly   handover, to test that member's guest    reboot, on the same conditions
  *
  * One cause often affects all members. So each member announces its fault, and gives the others time to
- * announce theirs before it acts. Only a primary with a fatal host error acts at once, and the others wait
- * for it. A member counts as healthier only if it has repeated its probes since the primary found its fault.
+ * announce theirs before it acts. Only a primary with a fatal host error does not wait for announcements,
+ * and the others wait for it. A member counts as healthier only if it has repeated its probes since the
+ * primary found its fault.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
