@@ -16,6 +16,7 @@ import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { listed } from '../../lib/names.js';
 import { findingTexts } from '../observe/schedule-text.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.js';
@@ -114,7 +115,7 @@ async function checkTarget(
     if (found.size > 1)
       throw new FalconError(
         'BACKUP_REFUSED',
-        `${target} is not the same directory on ${[...found.values()].join(' and ')}; use shared storage, or HOST:/DIRECTORY`,
+        `${target} is not the same directory on ${listed([...found.values()])}; use shared storage, or HOST:/DIRECTORY`,
       );
   }
   const [repository] = found.keys();

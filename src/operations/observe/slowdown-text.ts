@@ -1,5 +1,6 @@
 /** Words what slows the replicas down. */
 import type { ReplicaStatus, Slowdown } from '../../api/admin/status.js';
+import { listed } from '../../lib/names.js';
 
 const causes: Readonly<Record<Slowdown['code'], string>> = {
   CPU_SHORTAGE: 'CPU shortage',
@@ -16,6 +17,6 @@ export function slowdownTexts(replicas: readonly Pick<ReplicaStatus, 'node' | 's
       const nodes = found.filter((one) => one.detail === detail).map(({ node }) => node);
       return `${nodes.join(', ')} (${detail})`;
     });
-    return groups.length === 0 ? [] : [`${cause} on ${groups.join(' and ')}`];
+    return groups.length === 0 ? [] : [`${cause} on ${listed(groups)}`];
   });
 }
