@@ -22,6 +22,7 @@ import { FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
 import type { FabricBed, Step } from '../support/fabric-cluster.js';
 import { falcon, runLong } from '../support/live-cluster.js';
 import { emulatedTiming } from './bed.js';
+import { logTails } from './log-tails.js';
 import { uses, witnessSteps } from './path-steps.js';
 
 const patienceMs = 120_000;
@@ -291,9 +292,7 @@ try {
     const { node, role, view, gate, lastOp, commitOp, guest, peers } = one;
     comment(JSON.stringify({ node, role, view, gate, lastOp, commitOp, guest, peers }));
   }
-  for (const name of ['h1', 'h2', 'h3']) {
-    comment(spawnSync('tail', ['-n', '15', join(directory, name, 'falcond.log')]).stdout.toString());
-  }
+  logTails(directory).forEach(comment);
 }
 process.stdout.write(`1..${points}\n`);
 rmSync(orders, { recursive: true });

@@ -16,6 +16,7 @@ import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { FabricCluster } from '../support/fabric-cluster.js';
 import { emulatedTiming } from './bed.js';
+import { logTails } from './log-tails.js';
 
 const listener = 'h1';
 const patienceMs = 120_000;
@@ -172,9 +173,7 @@ try {
   });
 } catch {
   failed = true;
-  if (directory !== undefined)
-    for (const node of ['h1', 'h2', 'h3'])
-      comment(readFileSync(nodePaths(directory, node).log, 'utf8').slice(-3000));
+  if (directory !== undefined) logTails(directory).forEach(comment);
 }
 process.stdout.write(`1..${points}\n`);
 for (const handler of teardowns) handler();
