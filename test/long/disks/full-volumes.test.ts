@@ -20,7 +20,7 @@ const segmentBytes = 4 * mebibyte;
 const memoryBytes = 32 * mebibyte;
 const word = 'x'.repeat(100_000);
 const timeout = 900_000;
-t.setTimeout(timeout);
+t.setTimeout(2 * timeout);
 
 /** Returns the repair. */
 function fill({ cluster }: Bed, hosts: readonly string[], folder: string): () => void {
@@ -114,10 +114,8 @@ const sharedMemoryFills: Step = async (t, bed) => {
   await bed.disconnect(t);
 };
 
-void t.test('full volumes', { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false, timeout }, async (t) => {
-  // With `--backups passive`, input would bypass the log, and fill neither its volume nor its memory.
-  const args = ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M', '--backups', 'auto'];
-  const bed = await Bed.start(t, args, {
+function start(t: Test, backups: string): Promise<Bed> {
+  return Bed.start(t, ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M', '--backups', backups], {
     volumes: true,
     prepare: (cluster) => {
       cluster.configure(({ log }) => ({ log: { ...log, segmentBytes, memoryBytes } }));
@@ -126,10 +124,25 @@ void t.test('full volumes', { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false
       ownMemoryFileSystem(t, shmDirectory(cluster.place.config.cluster), '1g');
     },
   });
+}
+
+const options = { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false, timeout };
+
+void t.test('full volumes', options, async (t) => {
+  const bed = await start(t, 'auto');
   await bed.run(t, {
     'full log volumes stop neither input nor a failover': logsFill,
     'full image volumes pause the VM, and cost no guest and no disk': imagesFill,
     'a backup that cannot write its checkpoint stops, and recovers its disk': stalledBackupStops,
+    'a full /dev/shm stops no failover, resync or reboot': sharedMemoryFills,
+  });
+});
+
+// Here input bypasses the log, so it fills neither the log's volume nor its memory.
+void t.test('full volumes with `vm.backups: passive`', options, async (t) => {
+  const bed = await start(t, 'passive');
+  await bed.run(t, {
+    'full image volumes pause the VM, and cost no guest and no disk': imagesFill,
     'a full /dev/shm stops no failover, resync or reboot': sharedMemoryFills,
   });
 });
