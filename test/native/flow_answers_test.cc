@@ -120,6 +120,21 @@ TEST(a_service_owes_answers_to_data_and_to_nothing_else) {
   CHECK(r.table->counters().asked_since == 0);
 }
 
+TEST(a_late_response_does_not_count_for_the_next_request) {
+  FlowOptions options;
+  options.watched_port = Say{}.vm_port;
+  Replica r(500, FlowRole::kBackup, options);
+  r.Open(7000);
+  // The client has the primary's first response before this guest has sent its own.
+  r.Deliver(r.Client(1, 7001, kTcpAck | kTcpPsh, "GET a"));
+  r.Deliver(r.Client(6, 7003, kTcpAck | kTcpPsh, "GET b"));
+  r.now += kMillisecond;
+  r.FromGuest(r.Guest(1, 11, kTcpAck | kTcpPsh, "aa"));
+  CHECK(r.table->counters().asked_since == r.now);
+  r.FromGuest(r.Guest(3, 11, kTcpAck | kTcpPsh, "b"));
+  CHECK(r.table->counters().asked_since == 0);
+}
+
 TEST(an_acknowledgement_asks_nothing) {
   Two two;
   two.Ask(40000, 1, 1, "DEL k");

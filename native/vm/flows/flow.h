@@ -96,6 +96,9 @@ struct Flow {
   Nanoseconds probed_at = 0;  // it was asked whether it lives; 0: not since it spoke
   Seq short_by = 0;           // its answers have been shorter than the primary's by so much
   Seq open_by = 0;            // of that, what may still come: nothing was asked since
+  // Bytes of earlier responses that the guest has yet to send, and that the client had received
+  // before its latest request. Checkpoints omit it.
+  Seq overdue = 0;
 
   // Of this replica.
   bool opened_here = false;    // the SYN came while this replica was primary: it knows all that the

@@ -24,9 +24,12 @@ void FlowEngine::NoteAsked(Flow* flow, bool data) {
   if (flow->unanswered < UINT8_MAX) ++flow->unanswered;
 }
 
-void FlowEngine::NoteSaid(Flow* flow, Nanoseconds now) {
+void FlowEngine::NoteSaid(Flow* flow, Seq bytes, Nanoseconds now) {
   flow->spoke_at = now;
-  if (IsWatched(*flow)) counters_.asked_since = 0;
+  // A lagging guest's response to an earlier request shows progress, but leaves the latest open.
+  const bool late = bytes <= flow->overdue;
+  flow->overdue = late ? flow->overdue - bytes : 0;
+  if (IsWatched(*flow)) counters_.asked_since = late ? now : 0;
   flow->probed_at = 0;
   if (flow->unanswered > 0) --flow->unanswered;
   if (role_ == FlowRole::kPrimary) moved_.Push(flow->index);

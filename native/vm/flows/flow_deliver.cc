@@ -273,7 +273,10 @@ void FlowEngine::DeliverData(Frame frame, const Packet& packet, Flow* flow, Nano
     } else if (!pure_ack) {
       input.MarkOffered(packet.seq, end_with_fin);
       // A request that the guest has acknowledged has been answered, or is owed already.
-      NoteAsked(flow, !payload.empty() && SeqBefore(input.acked(), end));
+      const bool asks = !payload.empty() && SeqBefore(input.acked(), end);
+      if (asks && !repeated && flow->ready() && PlausibleAck(*flow, packet.ack))
+        flow->overdue = SeqMax(packet.ack, flow->Said()) - flow->Said();
+      NoteAsked(flow, asks);
     }
   } else {
     ++counters_.held;

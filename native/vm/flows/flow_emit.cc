@@ -142,9 +142,10 @@ void FlowEngine::LearnFromGuest(const Packet& packet, Flow* flow, Frame frame, N
   }
   const Seq end = packet.seq + packet.SeqLength();
   if (!SeqBefore(flow->guest_next, packet.seq) && SeqBefore(flow->guest_next, end)) {
-    if (flow->open_by > 0) TakeBackShorter(flow, end - flow->guest_next);
+    const Seq added = end - flow->guest_next;
+    if (flow->open_by > 0) TakeBackShorter(flow, added);
     flow->guest_next = end;
-    NoteSaid(flow, now);
+    NoteSaid(flow, added, now);
   }
   if (packet.SeqLength() == 0) return;
   if (serving_) Schedule(flow, now + kAskAfter);

@@ -189,7 +189,7 @@ class FlowEngine final : public FlowTable {
   }
   void NoteAsked(Flow* flow, bool data);
   // This guest has said something new on a flow.
-  void NoteSaid(Flow* flow, Nanoseconds now);
+  void NoteSaid(Flow* flow, Seq bytes, Nanoseconds now);
   [[nodiscard]] bool Awaits(Flow* flow, Seq position, Nanoseconds now);
   [[nodiscard]] bool HasFallenSilent(Flow* flow, Nanoseconds now);
   // The guest has had nothing to do since `from`, and for long enough.
