@@ -25,6 +25,7 @@ import type { DomainState } from '../../adapters/libvirt/virsh.js';
 import { QmpClient } from '../../adapters/qemu/qmp.js';
 import { diskPlaces, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
+import { formerNodes } from '../../api/config/membership.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { isHere } from '../../hosts/launch.js';
@@ -43,6 +44,7 @@ import { destroyVm } from '../lifecycle/destroy.js';
 import { transferLeadership } from '../lifecycle/transfer-leader.js';
 import { shutDownGuest } from '../lifecycle/vm-power.js';
 import { removeMember } from '../members/member-remove.js';
+import { retireHost } from '../members/membership.js';
 import { openWhereItIs } from '../moved.js';
 import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
@@ -123,12 +125,16 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
 
 /** Step 1. A member that does not answer goes first: the last two are both needed to commit. */
 async function leaveAlone(cluster: OpenCluster, node: NodeConfig, output: Output): Promise<OpenCluster> {
+  const asProgress = { out: output.say, say: output.say };
+  // An earlier run may have been interrupted before it stopped the member that it removed last.
+  const removed = formerNodes(cluster.config).at(-1);
+  if (removed !== undefined) await retireHost(cluster, removed, asProgress);
   await transferLeadership(cluster, node.name);
   const present = answered(await fetchAll(cluster)).map((row) => row.node);
   const order = ({ name, vm }: NodeConfig): number => (present.includes(name) ? 1 + Number(vm) : 0);
   const others = cluster.config.nodes.filter(({ name }) => name !== node.name);
   for (const { name } of others.toSorted((a, b) => order(a) - order(b)))
-    await removeMember(cluster.directory, name, { out: output.say, say: output.say });
+    await removeMember(cluster.directory, name, asProgress);
   return openCluster(cluster.directory);
 }
 
