@@ -3,8 +3,9 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { refuseElsewhere } from '../../api/host/claim.js';
-import { nodeNamed } from '../../api/directory/cluster.js';
+import { nodeNamed, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
+import { formerNodes } from '../../api/config/membership.js';
 import { stopCluster } from '../../api/host/lifecycle.js';
 import { isHere } from '../../hosts/launch.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
@@ -15,6 +16,7 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { forgetStaleVms, nameOfVm } from '../known-vms.js';
+import { retireHost } from '../members/membership.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
@@ -50,6 +52,10 @@ export async function destroyVm(directory: string, params: DestroyParams, output
 
   // Disks that stay should be left consistent.
   if (running && spared.length > 0) await shutDownGuest(place, bounds.guestShutdownMs, output);
+  // An interrupted `member remove` leaves the member's daemon running, and nothing could stop it later.
+  for (const node of formerNodes(place.config))
+    if (node.ssh === null && existsSync(nodePaths(place.directory, node.name).directory))
+      await retireHost(place, node, output);
   if (!hasMachines(place)) await stopCluster(repositoryRoot, place, output.say);
   const stopped = nodes.filter((node) => present.includes(node) || (hasMachines(place) && node.ssh === null));
   await Promise.all(stopped.map(({ name }) => place.host(name).stop()));

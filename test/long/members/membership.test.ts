@@ -1,6 +1,8 @@
 /** A VM with a disk grows from one host to five, shrinks to one, and is recovered from a lost majority. One connection lasts through it all. */
 import t from 'tap';
 
+import { openCluster } from '../../../src/hosts/open-cluster.js';
+import { noteMembership } from '../../../src/operations/members/membership.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
@@ -63,3 +65,22 @@ void t.test('a running VM changes its members', { skip: whyNoNamespaces() ?? fal
   t.match(await cluster.down(), { status: 0 });
   t.same(cluster.leftovers(), []);
 });
+
+void t.test(
+  'destroy stops a member whose removal was interrupted',
+  { skip: whyNoNamespaces() ?? false },
+  async (t) => {
+    const cluster = await LiveCluster.init(t, '--nodes', '3', '--fabric', 'tcp', '--lan', 'learn');
+    t.match(await cluster.up(), { status: 0 });
+    const { node: primary } = await cluster.primary();
+    const { name } = cluster.place.config.nodes.find(({ name }) => name !== primary)!;
+    // The command would now stop the member's daemon.
+    const membership = await openCluster(cluster.directory)
+      .host(primary)
+      .ask('member-remove', { node: name }, { timeoutMs: answerMs });
+    noteMembership(cluster.directory, membership);
+
+    t.match(await falcon('destroy', cluster.directory, '--yes'), { status: 0 });
+    t.same(cluster.processes(), []);
+  },
+);
