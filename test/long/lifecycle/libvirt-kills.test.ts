@@ -59,7 +59,8 @@ async function pidsOf(shop: Shop, victim: Victim): Promise<number[]> {
   if (victim === 'libvirtd') return [host.daemonPid];
   if (victim === "the domain's QEMU") return domain();
   if (victim === "Falcon's QEMU") return replicaPids(shop, 'guest');
-  return [commandPid(shop), ...(await domain()), ...(await replicaPids(shop, 'daemon')), host.daemonPid];
+  const replicas = [...(await replicaPids(shop, 'daemon')), ...(await replicaPids(shop, 'guest'))];
+  return [commandPid(shop), ...(await domain()), ...replicas, host.daemonPid];
 }
 
 /** Kills before that request to libvirt, and then repeats the command as often as an operator would be told to. */
