@@ -130,7 +130,7 @@ t.test('a VM on three machines', skip, async (t) => {
     await machines.boot(leaving);
     t.match(
       machines.ssh(leaving, `journalctl -b -1 -u falcond@${cluster} -o cat`).out,
-      /handing over to h.[^]*this replica is not the primary/,
+      /handing over to h.[^]*the VM does not need this host/,
     );
     t.ok(await whole(), 'its replica is back by itself');
     await expectServed(t, client);
