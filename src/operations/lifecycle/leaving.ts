@@ -2,7 +2,7 @@
 import { refuseElsewhere } from '../../api/host/claim.js';
 import { nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { isLegacy, memberIn, verdictOf } from '../../api/admin/protection.js';
+import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { Verdict } from '../../guest/verdict.js';
@@ -67,18 +67,11 @@ async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Outp
   const { node } = primary;
   const verdict = verdictOf(primary);
   if (memberIn(verdict, node).neededFor === 'quorum') throw refusal(node, 'quorum', verdict);
-  // A primary of protocol 10 refuses while its backup is in a checkpoint.
-  const until = monotonicMs() + (isLegacy(primary) ? boundsOf(place).adminSlowMs : 0);
-  for (;;) {
-    try {
-      await transferLeadership(place, null, node, output);
-      break;
-    } catch (error) {
-      if (asFalconError(error).code !== 'TRANSFER_REFUSED') throw error;
-      if (verdict.outage === 'stopped') return false;
-      if (monotonicMs() >= until) throw error;
-      await sleep(boundsOf(place).pollMs);
-    }
+  try {
+    await transferLeadership(place, null, node, output);
+  } catch (error) {
+    if (asFalconError(error).code === 'TRANSFER_REFUSED' && verdict.outage === 'stopped') return false;
+    throw error;
   }
   output.out(`${node} has transferred leadership`);
   return true;
