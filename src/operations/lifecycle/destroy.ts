@@ -16,10 +16,10 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { forgetStaleVms, nameOfVm } from '../known-vms.js';
-import { retireHost } from '../members/membership.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
+import { retireHost } from './retire.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface DestroyParams {

@@ -1,23 +1,16 @@
 /** What adding members, removing them and recovering have in common. */
-import { existsSync } from 'node:fs';
-
 import type { AdminInput } from '../../api/admin/admin-requests.js';
-import { loadConfig, nodePaths, writeConfig } from '../../api/directory/cluster.js';
+import { loadConfig, writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import type { NodeConfig } from '../../api/config/config.js';
-import { runHostScript, stopDaemons } from '../../api/host/lifecycle.js';
 import { withMembership } from '../../api/config/membership.js';
 import type { Membership } from '../../api/config/membership.js';
 import { isRunning, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { SshSession } from '../../hosts/ssh.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
-import { renameAside } from '../../lib/rename-aside.js';
-import { repositoryRoot } from '../../lib/root.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
@@ -71,37 +64,6 @@ export function noteMembership(directory: string, membership: Membership): void 
   const before = loadConfig(directory);
   const config = withMembership(before, membership);
   if (config !== before) writeConfig(directory, config);
-}
-
-/** Renames the directory of a former member, if there is one. Its disks may be the only other copy. Returns the new path. */
-export function putAside(directory: string, node: string): string | null {
-  const path = nodePaths(directory, node).directory;
-  return existsSync(path) ? renameAside(path, `${path}.removed`) : null;
-}
-
-/** Stops a former member, and keeps its data out of the way. A failure is only reported. */
-export async function retireHost(place: ClusterPlace, node: NodeConfig, output: Output): Promise<void> {
-  const { directory, config } = place;
-  const andStorage = node.storage === undefined || !node.vm ? '' : ` and ${node.storage}`;
-  try {
-    if (node.ssh !== null) {
-      const params = { cluster: config.cluster, config };
-      const aside = await new SshSession(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
-      if (aside !== null)
-        output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage} on ${node.ssh}`);
-      return;
-    }
-    await stopDaemons(
-      { directory, config: { ...config, nodes: [...config.nodes, node] } },
-      [node],
-      output.say,
-    );
-    if (node.netns !== null) await runHostScript(repositoryRoot, 'remove', directory, node.name);
-    const aside = putAside(directory, node.name);
-    if (aside !== null) output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage}`);
-  } catch (error) {
-    output.say(`${node.name} is excluded, but could not be stopped: ${messageOf(error)}`);
-  }
 }
 
 /** Waits for the members that have yet to store the change, since the verdict is lower until then. */
