@@ -502,6 +502,8 @@ export const defaultBounds = {
   /** What it costs to resync another backup instead, beyond its pages. */
   transferSwitchMs: 80,
   transferRoundsMax: 8,
+  /** A command waits for a resync during so many rounds. A spare backup's initial sync may go on after them. */
+  syncRoundsAwaited: 16,
   /** As kCopiedPagesMost in native/plane/transfer/transfer.h. */
   transferCopiedPages: 16_384,
   /** So much of the disks is compared between two checkpoints that output waits for. */

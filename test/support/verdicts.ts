@@ -58,6 +58,19 @@ export function rowsOf(situation: Situation): ReplicaStatus[] {
   });
 }
 
+/** A cluster whose daemons respond to every request with `respond`. */
+export function respondingCluster(
+  respond: (node: string, method: string, params: unknown) => unknown,
+  config: OpenCluster['config'] = threeHosts,
+): OpenCluster {
+  const host = (node: string): Host => {
+    const ask = (method: string, params: unknown): Promise<unknown> =>
+      new Promise((resolve) => resolve(respond(node, method, params)));
+    return { ask } as Host;
+  };
+  return { directory: '/nonexistent', config, host };
+}
+
 /** `after`: the situation that follows a request, by its node and method, like `h1 sync`. */
 export function scriptedCluster(
   first: Situation,
@@ -66,15 +79,12 @@ export function scriptedCluster(
   let situation = first;
   const requests: string[] = [];
   const params: unknown[] = [];
-  const host = (node: string): Host => {
-    const ask = (method: string, given: unknown): Promise<unknown> => {
-      if (method === 'status') return Promise.resolve(rowsOf(situation).find((row) => row.node === node));
-      requests.push(`${node} ${method}`);
-      params.push(given);
-      situation = after[`${node} ${method}`] ?? situation;
-      return Promise.resolve({});
-    };
-    return { ask } as Host;
-  };
-  return { directory: '/nonexistent', config: threeHosts, host, requests, params };
+  const cluster = respondingCluster((node, method, given) => {
+    if (method === 'status') return rowsOf(situation).find((row) => row.node === node);
+    requests.push(`${node} ${method}`);
+    params.push(given);
+    situation = after[`${node} ${method}`] ?? situation;
+    return {};
+  });
+  return { ...cluster, requests, params };
 }

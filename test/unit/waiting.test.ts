@@ -4,12 +4,11 @@ import type { Test } from 'tap';
 
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { parseConfig } from '../../src/api/config/config.js';
-import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { waitForReplica, waitForService } from '../../src/operations/lifecycle/waiting.js';
 import { MockClock } from '../support/mock-clock.js';
-import { rowsOf, threeHosts } from '../support/verdicts.js';
+import { respondingCluster, rowsOf, threeHosts } from '../support/verdicts.js';
 
 const minute = 60_000;
 const syncMs = 10 * minute;
@@ -34,8 +33,7 @@ function syncing(
     const active = starting && node === 'h1' ? { peer: 'h2', rounds: roundAt(elapsedMs), progress } : null;
     return { ...row, admitted: true, starting, sync: { active } } as ReplicaStatus;
   };
-  const host = (node: string): Host => ({ ask: () => Promise.resolve(statusOf(node)) }) as unknown as Host;
-  return [{ directory: '/nonexistent', config, host }, interrupt];
+  return [respondingCluster(statusOf, config), interrupt];
 }
 
 void t.test('a VM that serves has started, however long its initial sync may take', async (t) => {
@@ -67,6 +65,6 @@ void t.test('a member whose rounds never converge is not waited for', async (t) 
   );
   await t.rejects(waitForReplica(cluster, config.nodes[1]!, interrupt, output), {
     code: 'START_FAILED',
-    message: /the guest writes faster than the link carries/,
+    message: /the guest writes faster than the link to h2 carries/,
   });
 });

@@ -119,9 +119,7 @@ export async function waitForReplica(
     const isQueued = primaryOf(rows)?.sync.queued?.includes(node.name) === true;
     if (isQueued || resyncAdvances(primaryOf(rows), furthest)) end = now + limitMs;
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
-    const outpaced = isOutpaced(primaryOf(rows)?.sync.active?.rounds ?? 0);
-    const cause = outpaced ? '; the guest writes faster than the link carries' : '';
-    const state = `${text}${fillText(rows, node.name)}${cause}`;
+    const state = `${text}${fillText(rows, node.name)}${overloadText(rows)}`;
     if (now >= end)
       throw new FalconError(
         'START_FAILED',
@@ -139,7 +137,7 @@ export async function waitForReplica(
  */
 function resyncAdvances(primary: ReplicaStatus | null, furthest: Map<string, number>): boolean {
   const active = primary?.sync.active ?? null;
-  if (active === null || isOutpaced(active.rounds)) return false;
+  if (active === null || active.rounds > bounds.syncRoundsAwaited) return false;
   const round = `${active.peer} ${active.rounds}`;
   const bytes = progressOf(active)?.bytes ?? 0;
   if (bytes <= (furthest.get(round) ?? 0)) return false;
@@ -147,9 +145,11 @@ function resyncAdvances(primary: ReplicaStatus | null, furthest: Map<string, num
   return true;
 }
 
-/** Whether a resync has had more rounds than one that converges. A spare backup's initial sync has no limit. */
-function isOutpaced(rounds: number): boolean {
-  return rounds > 2 * bounds.transferRoundsMax;
+/** Names a resync that does not converge. It may be another member's, which delays all others. */
+function overloadText(rows: readonly StatusRow[]): string {
+  const active = primaryOf(rows)?.sync.active ?? null;
+  if (active === null || active.rounds <= bounds.syncRoundsAwaited) return '';
+  return `; the guest writes faster than the link to ${active.peer} carries`;
 }
 
 /** How the replica takes part again; null: it does not yet. `primary` is null if it cannot be asked from here. */
