@@ -3,12 +3,11 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { verdictOf } from '../../src/api/admin/protection.js';
-import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { runningPrimary } from '../../src/operations/archive/archive-source.js';
 import { fetchElected } from '../../src/operations/replicas.js';
 import { MockClock } from '../support/mock-clock.js';
-import { rowsOf, threeHosts } from '../support/verdicts.js';
+import { respondingCluster, rowsOf } from '../support/verdicts.js';
 
 /** h1 is the primary, and serves after `failoverMs`. */
 function failingOver(t: Test, failoverMs: number): OpenCluster {
@@ -16,9 +15,7 @@ function failingOver(t: Test, failoverMs: number): OpenCluster {
   const servesAt = performance.now() + failoverMs;
   const rows = (): ReturnType<typeof rowsOf> =>
     rowsOf({ outage: performance.now() < servesAt ? 'failover' : null });
-  const host = (node: string): Host =>
-    ({ ask: () => Promise.resolve(rows().find((row) => row.node === node)) }) as unknown as Host;
-  return { directory: '/nonexistent', config: threeHosts, host };
+  return respondingCluster((node) => rows().find((row) => row.node === node));
 }
 
 void t.test('a primary that is about to serve is waited for', async (t) => {

@@ -2,25 +2,22 @@
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { parseConfig } from '../../src/api/config/config.js';
-import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { transferLeadership } from '../../src/operations/lifecycle/transfer-leader.js';
 import { MockClock } from '../support/mock-clock.js';
-import { rowsOf, threeHosts } from '../support/verdicts.js';
+import { respondingCluster, rowsOf } from '../support/verdicts.js';
 
 /** A cluster whose primary, h1, refuses the first `refusals` transfers. */
 function refusing(t: Test, refusals: number, protocol: number): OpenCluster {
   new MockClock(t).run();
   const status = { ...rowsOf({})[0], power: protocol > 10 ? { desired: 'running' } : undefined };
   let asked = 0;
-  const ask = (method: string): Promise<unknown> =>
-    method === 'transfer-leader' && asked++ < refusals
-      ? Promise.reject(new FalconError('TRANSFER_REFUSED', 'h2 has no whole guest'))
-      : Promise.resolve(status);
-  const host = (): Host => ({ ask }) as unknown as Host;
-  return { directory: '/nonexistent', config: parseConfig(threeHosts), host };
+  return respondingCluster((_node, method) => {
+    if (method === 'transfer-leader' && asked++ < refusals)
+      throw new FalconError('TRANSFER_REFUSED', 'h2 has no whole guest');
+    return status;
+  });
 }
 
 void t.test('a primary of protocol 10 is asked again while its backup loads a checkpoint', async (t) => {
