@@ -49,7 +49,8 @@ t.test('a QEMU update', cannot === null ? { timeout: limitMs } : { skip: cannot 
   t.ok(versions[0].endsWith(`+qemu${before}`), versions[0]);
   t.equal(versions[1], versions[0].replace(before, after));
   t.doesNotThrow(() => execFileSync('dpkg', ['--compare-versions', versions[0], 'lt', versions[1]]));
-  t.equal(fieldOf(fixed, 'Built-Using'), `qemu (= 1:${after})`);
+  const [, newerSeries] = versions[1].split('+qemu');
+  t.equal(fieldOf(fixed, 'Built-Using'), `qemu (= 1:${after}), qemu (= 1:${newerSeries!})`);
 
   const machines = await Machines.start({ names: ['h1', 'h2', 'h3'], deb: old });
   t.teardown(() => machines.stop());
