@@ -39,9 +39,24 @@ function mount(type: string, at: string): void {
   assert.equal(done.status, 0, done.stderr);
 }
 
-/** The kernel takes a page out of use, as it does when memory has failed there. Most of this machine's memory is free. */
+/** The address of the middle page of the longest run of free pages, which no allocation is about to take. */
+function freePageAddress(): number {
+  // /proc/kpageflags holds 64 bits for each page: Linux, Documentation/admin-guide/mm/pagemap.rst.
+  const [entryBytes, freeFlag, pageBytes] = [8, 1 << 10, 4096];
+  const flags = readFileSync('/proc/kpageflags');
+  let longest = { first: 0, length: 0 };
+  let length = 0;
+  for (let page = 0; page < flags.length / entryBytes; page++) {
+    length = (flags.readUInt32LE(page * entryBytes) & freeFlag) === 0 ? 0 : length + 1;
+    if (length > longest.length) longest = { first: page + 1 - length, length };
+  }
+  assert.ok(longest.length > 0, 'the machine has free memory');
+  return (longest.first + Math.floor(longest.length / 2)) * pageBytes;
+}
+
+/** The kernel takes a page out of use, as it does when memory has failed there. It would kill a process that used the page. */
 function failPage(): void {
-  writeFileSync('/sys/devices/system/memory/hard_offline_page', '0x30000000');
+  writeFileSync('/sys/devices/system/memory/hard_offline_page', `0x${freePageAddress().toString(16)}`);
 }
 
 /** A PCI Express port waits for an answer in vain, and goes on: struct aer_error_inj of Linux, include/linux/aer.h's bits. */
@@ -124,7 +139,6 @@ class Bed {
   }
 }
 
-const teardowns: (() => void)[] = [];
 let failed = false;
 let directory: string | undefined;
 try {
@@ -133,7 +147,8 @@ try {
     mount('tracefs', '/sys/kernel/tracing');
     mount('debugfs', '/sys/kernel/debug');
     const cluster = await FabricCluster.start(
-      { teardown: (handler) => teardowns.unshift(handler) },
+      // Nothing needs stopping: the machine is discarded when this program ends.
+      { teardown: () => undefined },
       {
         ...{ fabric: 'shm', timing: emulatedTiming, patienceMs, cut: 'not needed', comment },
         configure: (config) =>
@@ -176,5 +191,4 @@ try {
   if (directory !== undefined) logTails(directory).forEach(comment);
 }
 process.stdout.write(`1..${points}\n`);
-for (const handler of teardowns) handler();
 process.exit(failed ? 1 : 0);
