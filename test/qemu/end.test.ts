@@ -37,7 +37,7 @@ const ends: [what: string, message: RegExp, act: Act][] = [
   ['falcond talks on the socket', /falcond broke the protocol, exiting/, (peer) => peer.talk()],
   [
     'a tail off its grid',
-    /the deliver ring is corrupt at byte 0, exiting/,
+    /the deliver ring is corrupt at byte 0\n[^]*exiting/,
     (peer) => peer.poke('deliver', 'tail', 4),
   ],
   [
@@ -107,7 +107,7 @@ void t.test('a head that nobody can have reached ends QEMU at its next frame', {
     await nic.send([numberedFrame(0, 60)]).catch(() => {});
     const end = await endOf(machine);
     t.match(end, { code: 1, signal: null });
-    t.match(end === 'still running' ? '' : end.stderr, /the egress ring is corrupt at byte 0, exiting/);
+    t.match(end === 'still running' ? '' : end.stderr, /the egress ring is corrupt at byte 0\n[^]*exiting/);
   }
 });
 

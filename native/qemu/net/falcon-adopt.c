@@ -12,6 +12,11 @@
  *
  * A thread serves the socket: without falcond the main loop may be blocked in
  * a write to a channel that nobody reads.
+ *
+ * The first descriptor is falcond's note.  When the guest pauses without
+ * falcond, QEMU appends the inode, size and modification time of each open
+ * file, so that the next falcond can tell an edited image from one that the
+ * guest wrote.  src/adapters/qemu/orphan.ts reads them.
  */
 
 #include "qemu/osdep.h"
@@ -25,6 +30,9 @@
 
 #define DESCRIPTORS_MAX 64
 #define ACCEPT_RETRY_US 100000
+#define NOTE_BYTES 4096
+/* Images are opened at the start, and so have low descriptors. */
+#define FILES_MAX 1024
 
 static struct {
     bool started;
@@ -35,11 +43,40 @@ static struct {
     QemuMutex lock;
     int socks[DESCRIPTORS_MAX]; /* our ends of the ports' new sockets */
     int sock_count;
+    bool has_file_times;
 } kept;
 
 bool falcon_outlives_falcond(void)
 {
     return kept.started;
+}
+
+void falcon_record_file_times(void)
+{
+    g_autoptr(GString) lines = g_string_new(NULL);
+    struct stat st;
+    int fd;
+
+    if (!kept.started || !kept.count || kept.has_file_times) {
+        return;
+    }
+    for (fd = 0; fd < FILES_MAX; fd++) {
+        if (!fstat(fd, &st) && S_ISREG(st.st_mode) && st.st_nlink > 0) {
+            g_string_append_printf(lines, "%ju %jd %jd%09ld\n",
+                                   (uintmax_t)st.st_ino, (intmax_t)st.st_size,
+                                   (intmax_t)st.st_mtim.tv_sec,
+                                   st.st_mtim.tv_nsec);
+        }
+    }
+    kept.has_file_times =
+        pwrite(kept.fds[0], lines->str, lines->len, NOTE_BYTES) > 0;
+}
+
+void falcon_forget_file_times(void)
+{
+    if (kept.has_file_times) {
+        kept.has_file_times = ftruncate(kept.fds[0], NOTE_BYTES) < 0;
+    }
 }
 
 static void close_all(const int *fds, int count)

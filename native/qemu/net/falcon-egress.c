@@ -151,10 +151,10 @@ ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
         return size;
     }
     if (size > FALCON_FRAME_MAX_BYTES) {
-        error_report("falcon: netdev '%s': the guest sent a frame of %zu "
-                     "bytes, more than %u, exiting", port->nc->name, size,
-                     FALCON_FRAME_MAX_BYTES);
-        falcon_exit();
+        warn_report_once("falcon: netdev '%s': dropped a frame of %zu bytes, "
+                         "more than %u", port->nc->name, size,
+                         FALCON_FRAME_MAX_BYTES);
+        return size;
     }
     if (falcon_batch_holds(port, iov, iovcnt)) {
         return 0;

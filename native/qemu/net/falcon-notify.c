@@ -22,9 +22,9 @@ static void falcon_ring_doorbell(FalconPort *port)
 
     /* EAGAIN means that it has been ringing for very long already. */
     if (len < 0 && errno != EAGAIN) {
-        error_report("falcon: netdev '%s': cannot ring falcond: %s, exiting",
+        error_report("falcon: netdev '%s': cannot ring falcond: %s",
                      port->nc->name, strerror(errno));
-        falcon_exit();
+        falcon_disconnect_port(port);
     }
 }
 

@@ -66,11 +66,16 @@ struct FalconPort {
 typedef QLIST_HEAD(, FalconPort) FalconPorts;
 extern FalconPorts falcon_ports;
 
-G_NORETURN void falcon_exit(void);
-G_NORETURN void falcon_corrupt(FalconPort *port, const FalconRingEnd *end);
+/* The connection is unusable.  Both sides then see its socket end. */
+void falcon_disconnect_port(FalconPort *port);
+void falcon_corrupt(FalconPort *port, const FalconRingEnd *end);
 
 /* falcond has had QEMU keep its descriptors (falcon-adopt.c). */
 bool falcon_outlives_falcond(void);
+
+/* The guest has paused without falcond, or runs again (falcon-adopt.c). */
+void falcon_record_file_times(void);
+void falcon_forget_file_times(void);
 
 /* Pause the guest until falcon_reattach().  Idempotent. */
 void falcon_lose_falcond(void);

@@ -92,7 +92,7 @@ static void *falcon_exit_limit(void *opaque)
  * Stopping the guest may wait for a disk, and a replica must not wait for a
  * disk before it goes: a thread of its own bounds the time that it takes.
  */
-void falcon_exit(void)
+static void falcon_exit(void)
 {
     QemuThread limit;
 
@@ -104,11 +104,16 @@ void falcon_exit(void)
     exit(EXIT_FAILURE);
 }
 
+void falcon_disconnect_port(FalconPort *port)
+{
+    shutdown(port->conn.sock, SHUT_RDWR);
+}
+
 void falcon_corrupt(FalconPort *port, const FalconRingEnd *end)
 {
-    error_report("falcon: netdev '%s': the %s ring is corrupt at byte %" PRIu64
-                 ", exiting", port->nc->name, end->name, end->position);
-    falcon_exit();
+    error_report("falcon: netdev '%s': the %s ring is corrupt at byte %" PRIu64,
+                 port->nc->name, end->name, end->position);
+    falcon_disconnect_port(port);
 }
 
 void falcon_arm(uint32_t *waiting)
@@ -389,15 +394,20 @@ static void falcon_doorbell(void *opaque)
                                           sizeof(count)));
 
     if (len < 0 && errno != EAGAIN) {
-        error_report("falcon: netdev '%s': cannot read the doorbell: %s, "
-                     "exiting", port->nc->name, strerror(errno));
-        falcon_exit();
+        error_report("falcon: netdev '%s': cannot read the doorbell: %s",
+                     port->nc->name, strerror(errno));
+        falcon_disconnect_port(port);
+        return;
     }
     falcon_ingress_retry(port);
     falcon_egress_retry(port);
     falcon_deliver(port);
 }
 
+/*
+ * Every failure of a port's connection ends here.  QEMU exits only if no later
+ * falcond could adopt the guest.
+ */
 static void falcon_socket_event(void *opaque)
 {
     FalconPort *port = opaque;
@@ -408,9 +418,10 @@ static void falcon_socket_event(void *opaque)
         return;
     }
     trace_falcon_gone(port->nc->name, len);
-    if (len <= 0 && falcon_outlives_falcond() && !falcon_is_frozen()) {
+    if (falcon_outlives_falcond() && !falcon_is_frozen()) {
         warn_report("falcon: falcond is gone, the guest pauses until the next "
                     "one adopts it");
+        falcon_disconnect_port(port);
         falcon_lose_falcond();
         return;
     }
@@ -435,6 +446,9 @@ static void falcon_set_running(FalconPort *port, bool running)
 static void falcon_vm_state(void *opaque, bool running, RunState state)
 {
     falcon_end_bursts();
+    if (running) {
+        falcon_forget_file_times();
+    }
     /* The monitor may still have had a cont of the last falcond. */
     if (running && orphaned) {
         qemu_system_vmstop_request_prepare();
@@ -515,6 +529,7 @@ void falcon_lose_falcond(void)
     if (runstate_is_running()) {
         vm_stop(RUN_STATE_PAUSED);
     }
+    falcon_record_file_times();
 }
 
 void falcon_reattach(const FalconConnection *conns, int count)
