@@ -106,6 +106,7 @@ export class Bootstrap {
       },
     });
     this.routes = new Routes(options, {
+      portOf: (member, tries) => this.placeOf(member, tries).port,
       dialProbe: (destination) => this.openTls(destination, probeSuffix),
       isConnected: (peer) => this.links.has(peer),
       redial: (peer, failed) => this.move(peer, failed),
@@ -255,13 +256,15 @@ export class Bootstrap {
     const state = this.redialOf(index);
     const chosen = this.routes.pathTo(index);
     const isPreferred = chosen?.isFallback !== true;
-    // A member whose address is being changed listens at the old one until it restarts.
-    const before = isPreferred && state.tries++ % 2 === 1 ? this.options.lastMet?.get(member) : null;
-    const place = { ...member, ...before };
+    const place = this.placeOf(member, state.tries++);
     const path = chosen !== null && isPreferred ? { ...chosen, to: place.address } : chosen;
     const socket = this.connect(place, index, path);
     state.socket = socket;
-    if (isPreferred) socket.once('secureConnect', () => this.options.lastMet?.set(place));
+    socket.once('secureConnect', () => {
+      // A fallback path shows the member's port, and nothing of its preferred address.
+      const { address } = isPreferred ? place : this.placeOf(member, 1);
+      this.options.lastMet?.set({ ...place, address });
+    });
     socket.once('error', (error: Error) => {
       // Not reached is no news; an alert of the other side is.
       if (!isTlsError(error)) return;
@@ -276,6 +279,11 @@ export class Bootstrap {
       if (link !== undefined && link !== socket) state.socket = link;
       else this.redial(member);
     });
+  }
+
+  /** A member whose address or port is being changed listens at the old one until it restarts, so both are tried. */
+  private placeOf(member: BootstrapMember, tries: number): BootstrapMember {
+    return { ...member, ...(tries % 2 === 1 && this.options.lastMet?.get(member)) };
   }
 
   private move(index: number, failed: boolean): void {

@@ -12,6 +12,8 @@ import type { Destination } from './tls.js';
 
 export interface RoutesPorts {
   dialProbe(destination: Destination): TLSSocket;
+  /** The port to try after so many attempts. */
+  portOf(member: BootstrapMember, tries: number): number;
   isConnected(peer: number): boolean;
   /** The peer is to be dialled now. Its present connection stays until that succeeds, unless it has `failed`. */
   redial(peer: number, failed: boolean): void;
@@ -177,10 +179,12 @@ export class Routes {
     else if (route.path?.isFallback === true && peer < this.options.self.index) this.ports.redial(peer, true);
   }
 
-  private probe({ index: peer, port }: BootstrapMember, paths: readonly Path[]): void {
+  private probe(member: BootstrapMember, paths: readonly Path[]): void {
     const { options, ports } = this;
+    const { index: peer } = member;
+    const tries = paths.map(() => 0);
     const prober = new PathProber(paths, [options.self.index, peer], {
-      dial: (path) => ports.dialProbe({ ...path, port }),
+      dial: (path) => ports.dialProbe({ ...path, port: ports.portOf(member, tries[paths.indexOf(path)]!++) }),
       isConnected: () => ports.isConnected(peer),
       isBusy: () => options.isBusy?.(peer) ?? false,
       moved: (cause) => ports.redial(peer, cause === 'failed'),
