@@ -9,7 +9,7 @@
  * rule only after a set without it is committed.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { hasMember } from '../guest/in-sync.js';
+import { countOnAdoption, hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { View } from '../wire/viewstamp.js';
@@ -166,6 +166,8 @@ export class BackupsCore {
     this.named = null;
     this.rule = null;
     if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
+    // An adopted guest has skipped input that the backups have executed.
+    if (committed.count === countOnAdoption) return;
     for (const { node, reachable, upToDate, syncOp, passive = false } of peers) {
       const runs = (reachable || recentlySeen.includes(node)) && upToDate && syncOp > 0 && !passive;
       if (runs && committed.members.includes(node))

@@ -30,7 +30,7 @@ export const guestOptions = {
     type: 'string',
     choices: readinesses,
     fallback: 'started',
-    help: "when it counts as started: when it writes 'ready' to its port falcon.ready, when its guest agent answers, when PORT answers, or at once",
+    help: "what up waits for: when it writes 'ready' to its port falcon.ready, when its guest agent answers, when PORT answers, or at once",
   },
 } as const satisfies OptionSpecs;
 

@@ -119,9 +119,13 @@ export function describeMachine(options: Options): {
 }
 
 /** Beside a witness `auto` could never try active backups, and passive ones keep clients' input from the witness. */
+export function defaultBackups(hasWitness: boolean, release: string | null): 'passive' | 'auto' {
+  return hasWitness && release !== 'immediate' ? 'passive' : machineOptions.backups.fallback;
+}
+
 function backupsOf(options: Options): string | null {
-  const suitsPassive = options.all('witness').length > 0 && options.value('release') !== 'immediate';
-  return suitsPassive && !options.isTyped('backups') ? 'passive' : options.value('backups');
+  if (options.isTyped('backups')) return options.value('backups');
+  return defaultBackups(options.all('witness').length > 0, options.value('release'));
 }
 
 /** Of the VM. On a network that others use only its owner knows one that is free. Errors: USAGE. */

@@ -7,15 +7,18 @@ import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { convertEvent } from '../adapters/addon/native-plane.js';
 import { claimCluster } from '../api/host/claim.js';
+import { stopOrder } from '../api/host/lifecycle.js';
 import { nodePaths } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
+import { lastStartOrStop } from '../api/admin/events.js';
 import { startAdminServer } from '../api/admin/server.js';
 import type { AdminHandlers, AdminServer } from '../api/admin/server.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import type { SideJob } from '../lib/side-job.js';
 import { monotonicMs, sleep } from '../lib/time.js';
+import type { EndReason } from '../guest/disruptions.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin/admin-handlers.js';
 import { consoleGuest } from './console/console-guest.js';
@@ -32,7 +35,7 @@ import { startTicks } from './ticks.js';
 export interface Daemon {
   /** Settles when the daemon has stopped; the code is what ended it, null after a stop that was asked for. */
   readonly ended: Promise<FalconError | null>;
-  /** It has stopped to restart with another shape of the VM. */
+  /** It has stopped to restart: with another shape of the VM, or because a silent QEMU responds or is gone. */
   restarts(): boolean;
   stop(): void;
 }
@@ -56,9 +59,15 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     setImmediate(() => end(null));
   };
 
+  let restartWanted = false;
+  const restart = (): void => {
+    restartWanted = true;
+    end(null);
+  };
+
   const lock = lockNode(given, node);
   const stored = readStorage(given, node);
-  const inherited = await inherit(stored.cluster, node, (text) => logger.warn(text));
+  const inherited = await inherit(stored.cluster, node, restart);
   const parts = new Parts(stored, inherited, logger, end);
   const servers = await goOnline(parts, adminHandlers(parts, shutDown));
   const endTicks = startTicks(parts.engine);
@@ -66,17 +75,30 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
   const jobs = startPeriodicJobs(parts);
   announceStart(parts);
 
+  const restarts = (): boolean => (parts.shapes.restarts || restartWanted) && !stopWanted;
   const finished = ended.then(async (error) => {
-    // After a signal or an error another daemon may adopt the guest.
-    const { keepsMemory, mark } = parts.engine.vm.guest;
-    const isExpelled = error?.code === 'MEMBER_REMOVED' || error?.code === 'MEMBER_REPLACED';
-    const isSpare = isExpelled || (parts.departure.isFinal && mark === null);
-    const keepsGuest = !stopWanted && !parts.shapes.restarts && !keepsMemory && !isSpare;
-    await stop(parts, servers, { jobs, endTicks }, { error, keepsGuest });
-    if (parts.shapes.restarts) lock.release();
+    const reason = stopWanted ? stopOrder : whyGuestEnds(parts, error);
+    await stop(parts, servers, { jobs, endTicks }, { error, reason });
+    if (restarts()) lock.release();
     return error;
   });
-  return { ended: finished, restarts: () => parts.shapes.restarts && !stopWanted, stop: () => end(null) };
+  return { ended: finished, restarts, stop: () => end(null) };
+}
+
+const frozenForGood: EndReason = {
+  cause: 'dead',
+  detail: 'GUEST_FROZEN a frozen guest ends with its daemon',
+};
+
+/** null: the guest is left to the next daemon, as after any signal or error. */
+function whyGuestEnds({ engine, shapes, departure }: Parts, error: FalconError | null): EndReason | null {
+  const { keepsMemory, mark } = engine.vm.guest;
+  if (error?.code === 'MEMBER_REMOVED' || error?.code === 'MEMBER_REPLACED')
+    return { cause: 'order', order: 'remove' };
+  if (shapes.restarts) return { cause: 'hardware-changed' };
+  if (keepsMemory) return frozenForGood;
+  // Its memory would shorten the next resync, but no daemon follows soon.
+  return departure.isFinal && mark === null ? { cause: 'not-adoptable' } : null;
 }
 
 /** Before anything of the node's is read: a second daemon must not so much as tidy up. */
@@ -120,27 +142,29 @@ async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers>
 function announceStart({ stored, log, logger, recorder, journal }: Parts): void {
   writeFileSync(stored.paths.pidFile, `${process.pid}\n`, { mode: 0o600 });
   logger.info({ pid: process.pid, view: log.hardState.view }, 'falcond runs');
-  recorder.started(journal.read().at(-1));
+  recorder.started(lastStartOrStop(journal.read()));
 }
 
 async function stop(
   parts: Parts,
   servers: Servers,
   { jobs, endTicks }: Timers,
-  { error, keepsGuest }: { readonly error: FalconError | null; readonly keepsGuest: boolean },
+  { error, reason }: { readonly error: FalconError | null; readonly reason: EndReason | null },
 ): Promise<void> {
   const { engine, log } = parts;
-  if (keepsGuest) parts.vm.qemu?.leaveToNextDaemon();
+  if (reason === null) parts.vm.qemu?.leaveToNextDaemon();
   if (error !== null) engine.stop();
   for (const job of jobs) job.stop();
   parts.manager?.stop();
   servers.consoles?.close();
-  await engine.leave(keepsGuest);
+  await engine.leave(reason);
+  // The guest has begun to serve since the reason was found.
+  if (engine.vm.guest.mark !== null) parts.vm.qemu?.leaveToNextDaemon();
   endTicks();
   parts.volumes.close();
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
-  const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
+  const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest, reason));
   const isStill = (await parts.vm.qemu?.close()) ?? true;
   const logWritten = log.replica.close();
   await engine.idle();
@@ -157,9 +181,14 @@ async function stop(
  * A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. Nor are disks that
  * take no checkpoint. It returns false then, and the next start recovers them as after a crash.
  */
-async function endGuest({ engine: { vm }, plane }: Parts, guest: GuestRunner): Promise<boolean> {
+async function endGuest(
+  { engine: { vm }, plane }: Parts,
+  guest: GuestRunner,
+  reason: EndReason | null,
+): Promise<boolean> {
   const { state } = vm.guest;
   if (state.phase === 'quarantined' && !state.dumped) await vm.guest.saveEvidence(guest, state.reason);
+  if (state.phase === 'quarantined') vm.guest.end(reason?.cause === 'order' ? reason : frozenForGood);
   const drain = async (): Promise<void> => {
     const until = monotonicMs() + bounds.guestStopMs;
     // Once QEMU is gone, the queue waits only for the disks.

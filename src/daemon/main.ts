@@ -9,11 +9,13 @@ import { loadNative } from '../adapters/addon/native.js';
 import { keepLastGood, loadCluster, nodeNamed } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import { useTimeouts } from '../api/config/timeouts.js';
+import { hasGuest } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { routeUncaughtErrors } from '../lib/side-job.js';
 import { startDaemon } from './daemon.js';
+import { exitStatusOf } from './exit-status.js';
 import { rewire } from './setup/rewire.js';
 import { Signals } from './signals.js';
 
@@ -64,13 +66,16 @@ async function main(): Promise<number> {
   process.once('exit', () => log.flushNow());
   signals.onHangUp(() => void reopen(log, logger));
   // The reason for the end is the log's last line.
-  const error = await runReplica(cluster, node.name, logger, signals).finally(() => log.flushed());
+  const error = await runReplica(cluster, node.name, logger, signals)
+    .catch(asFalconError)
+    .finally(() => log.flushed());
   if (error === null) {
     logger.info('falcond stops');
     return exitCodes.ok;
   }
   process.stderr.write(`${formatError(error, 'falcond')}\n`);
-  return error.exit;
+  const isUnit = process.env['SYSTEMD_EXEC_PID'] === String(process.pid);
+  return exitStatusOf(error, { isUnit, leavesGuest: hasGuest(cluster, node.name) });
 }
 
 /** As Node.js does for an uncaught error: nothing more runs on a state that may be broken. */

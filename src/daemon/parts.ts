@@ -14,14 +14,18 @@ import { TurnFiles } from '../adapters/host/turn-files.js';
 import type { EventRecord } from '../api/admin/events.js';
 import { diskPlaces } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
-import { membershipOf } from '../api/config/membership.js';
+import { idOf, membershipOf } from '../api/config/membership.js';
 import { placementOf } from '../api/config/placement-config.js';
 import { seatsOf } from '../consensus/membership.js';
 import { forces, waitedFor } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { NodeId } from '../consensus/types.js';
+import { DepartureDriver } from '../engine/departure-driver.js';
 import { ReplicaEngine } from '../engine/replica.js';
 import type { EngineOptions, EnginePorts } from '../engine/types.js';
+import type { DepartureFacts } from '../guest/departure.js';
+import type { DisruptionRecord } from '../guest/disruptions.js';
+import { renamed } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf, remoteError } from '../lib/errors.js';
 import type { FalconError } from '../lib/errors.js';
@@ -34,7 +38,7 @@ import { ArchiveScheduler } from './archive/scheduler.js';
 import { clusterEvent } from './observe/cluster-events.js';
 import { engineSettings } from './setup/engine-settings.js';
 import { FleetMember } from './fleet.js';
-import { makeGuest } from './setup/guest.js';
+import { makeGuest, writesOf } from './setup/guest.js';
 import type { Inherited, NodeGuest } from './setup/guest.js';
 import { MemberCpus } from './setup/member-cpus.js';
 import { MemberNames } from './member-names.js';
@@ -42,7 +46,6 @@ import { Members } from './state/members.js';
 import { Tally } from './observe/metrics.js';
 import { nsPerMs } from './setup/native-options.js';
 import { Notifier } from './observe/notifier.js';
-import { DepartureDriver } from './admin/departure.js';
 import { withSafety } from './admin/requests.js';
 import { Journal } from './observe/journal.js';
 import { Placement } from './placement.js';
@@ -78,7 +81,7 @@ export class Parts {
   readonly placement: Placement | null;
   readonly scheduler: ArchiveScheduler;
   readonly tally = new Tally();
-  readonly departure: DepartureDriver = new DepartureDriver(this);
+  readonly departure: DepartureDriver;
   /** null until the peers are joined. */
   bootstrap: Bootstrap | null = null;
   private readonly startedAt = performance.now();
@@ -89,6 +92,8 @@ export class Parts {
   readonly speaks = (peer: NodeId): number => this.bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
   private readonly spoken = (): number => this.bootstrap?.spoken ?? formats.protocol.oldest;
   readonly warn = (text: string): void => this.logger.warn(text);
+  private readonly logNamed: EnginePorts['log'] = (level, text, fields) =>
+    this.logger[level](this.names.inFields(fields ?? {}), this.names.in(text));
   /** For what the engine calls: the journal, counters, and the mail of other side jobs. */
   private readonly reporting = new SideJob('reporting', this.warn);
   private readonly notifier: Notifier;
@@ -113,9 +118,19 @@ export class Parts {
       ...{ running, engine: () => this.engine, stop: () => end(null) },
       log: (level, text) => logger[level](text),
     });
+    this.names = new MemberNames(names);
+    this.journal = new Journal(paths.events, warn);
+    this.recorder = new Recorder({
+      ...{ node: node.name, names, now },
+      // The start may decide about the disks and the guest before there is an engine.
+      view: () => (this.engine as ReplicaEngine | undefined)?.core.status.view ?? this.log.hardState.view,
+      write: (event) => this.journal.write(event),
+    });
     const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
     const isOnlyHost = config.nodes.filter(({ vm }) => vm).length === 1;
-    const facts = { isOnlyHost, hasOrphan: inherited.orphan !== null };
+    const recordDisruption = (record: DisruptionRecord): void =>
+      this.recorder.observe({ type: 'disruption', record });
+    const facts = { isOnlyHost, orphan: writesOf(inherited), recordDisruption };
     this.disks = hasDisks
       ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, facts)
       : null;
@@ -125,19 +140,16 @@ export class Parts {
       disks: this.vm.guest?.disks ?? [],
     });
     this.plane = new NativePlane(replica);
-    this.names = new MemberNames(names);
-    this.journal = new Journal(paths.events, warn);
-    this.recorder = new Recorder({
-      ...{ node: node.name, names, now },
-      view: () => this.engine.core.status.view,
-      write: (event) => this.journal.write(event),
-    });
     this.cpus = new MemberCpus(this.vm.cpu ?? null, names, {
       warn,
       recovered: () => names.forEach((_name, peer) => this.bootstrap?.reset(peer)),
     });
     this.manager = config.fleet ? new FleetMember(cluster, node, { replica, logger, spoken }) : null;
     this.engine = new ReplicaEngine(this.engineOptions(), this.enginePorts());
+    this.departure = new DepartureDriver(this.engine, {
+      ...{ clock: { now }, log: this.logNamed, hasPower: config.vm.kind === 'qemu' },
+      led: () => this.led(),
+    });
     this.placement = this.makePlacement();
     this.scheduler = this.makeScheduler();
   }
@@ -157,6 +169,7 @@ export class Parts {
     plane: this.plane,
     link: this.log.replica.link(),
     guest: this.vm.guest,
+    lacksAgent: this.vm.qemu?.agent?.isMissing ?? false,
     hardware: this.vm.hardware,
     cpu: this.cpus.guest,
     disks: this.disks,
@@ -252,8 +265,15 @@ export class Parts {
         reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),
       onVerdictMessage: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),
       onPlacementMessage: (from, bytes) => reporting.run(() => this.placement?.onMail(from, bytes)),
-      log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
+      log: this.logNamed,
     };
+  }
+
+  private async led(): Promise<DepartureFacts['led']> {
+    const verdict = await this.relay.ask();
+    const { primary } = this.engine;
+    if (verdict === null || primary === null) return null;
+    return { primary, verdict: renamed(verdict, (name) => idOf(this.stored.running.current, name)) };
   }
 
   private async keepSafety(state: SafetyState): Promise<void> {

@@ -2,6 +2,7 @@
  * Events that a replica reports about itself, for the journal and the metrics. No decision depends on them.
  */
 import type { Milliseconds, NodeId, Role } from '../consensus/types.js';
+import type { DisruptionRecord } from '../guest/disruptions.js';
 import type { TransferRecord } from '../transfer/types.js';
 import type { View } from '../wire/viewstamp.js';
 
@@ -21,7 +22,8 @@ export type Activity =
   | { readonly type: 'elected'; readonly cause: ElectionCause; readonly durationMs: Milliseconds }
   | { readonly type: 'stepped-down'; readonly reason: string }
   /** A resync with this replica as its source has ended. */
-  | { readonly type: 'session'; readonly record: TransferRecord };
+  | { readonly type: 'session'; readonly record: TransferRecord }
+  | { readonly type: 'disruption'; readonly record: DisruptionRecord };
 
 /** Turns changes of role into elections with a cause and a duration. */
 export class ElectionWatch {

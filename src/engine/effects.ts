@@ -20,7 +20,7 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
   readonly plane: Pick<DataPlane, 'follow' | 'resign' | 'sendMail' | 'sendUrgent' | PlaneCommand>;
   readonly handover: Pick<Handover, 'settle'>;
   readonly roster: Pick<Roster, 'follows'>;
-  readonly keeper: Pick<GuestKeeper, 'send'>;
+  readonly keeper: Pick<GuestKeeper, 'end'>;
   step(event: Event): void;
   onEntriesSkipped(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
@@ -108,8 +108,7 @@ export class Effects {
       const text =
         'WAL_RELEASED: the primary no longer has the entries that this log lacks, so the log restarts';
       log('warn', text, { primary, firstOp: base.op + 1 });
-      // Drop the local guest: it has not received the entries that the log skips.
-      keeper.send({ type: 'dropped' });
+      keeper.end({ cause: 'log-gap' });
       this.ports.onEntriesSkipped();
     }
     roster.follows(agreeOp, base !== null);

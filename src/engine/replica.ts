@@ -10,6 +10,7 @@ import { Core } from '../consensus/core.js';
 import { longestWaits } from '../consensus/adaptive-lease.js';
 import { ledBy, waitedFor } from '../consensus/safety.js';
 import type { Effect, Event, NodeId, Role } from '../consensus/types.js';
+import type { EndReason } from '../guest/disruptions.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -72,7 +73,8 @@ export class ReplicaEngine {
    */
   private hasNews = false;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
-  private leaving: { readonly until: number; readonly keepsGuest: boolean; resolve(): void } | null = null;
+  private leaving: { readonly until: number; readonly reason: EndReason | null; resolve(): void } | null =
+    null;
   private stopped = false;
 
   constructor(given: EngineOptions, ports: EnginePorts) {
@@ -175,20 +177,19 @@ export class ReplicaEngine {
     const { leaving } = this;
     this.leaving = null;
     if (leaving === null) return;
-    this.vm.leave(leaving.keepsGuest);
+    this.vm.leave(leaving.reason);
     leaving.resolve();
   }
 
   /**
    * Stops cleanly. The replica first waits a limited time for a moment at which stopping costs no protection,
-   * so ticks must continue until the promise resolves. It then notifies the other members and stops the
-   * guest. The guest is kept if it is quarantined, or if `keepsGuest` is set and the guest is marked for
-   * adoption by the next daemon.
+   * so ticks must continue until the promise resolves. It then notifies the other members. `reason`
+   * is why the guest ends with the replica; null: the next daemon may adopt it.
    */
-  leave(keepsGuest = false): Promise<void> {
+  leave(reason: EndReason | null): Promise<void> {
     return new Promise((resolve) => {
       this.pace.wake(this.ports.clock.now());
-      this.leaving = { until: this.ports.clock.now() + bounds.drainMs, keepsGuest, resolve };
+      this.leaving = { until: this.ports.clock.now() + bounds.drainMs, reason, resolve };
       if (this.stopped || this.vm.drain()) this.stop();
     });
   }
@@ -334,6 +335,7 @@ export class ReplicaEngine {
       consensus: () => this.core.status,
       step: (event) => this.step(event),
       fail: (why) => this.fail(why),
+      recordDisruption: (record) => ports.activity?.({ type: 'disruption', record }),
       transferTo: async (member) => (await this.transferLeadership(member)).ok,
       isTransferringLeadership: () => this.handover.running,
       dropConnection: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),

@@ -7,6 +7,7 @@ import type { Cause } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { ProtectionWatch } from '../guest/announcements.js';
 import { bootModes } from '../guest/boot-policy.js';
+import type { EndReason } from '../guest/disruptions.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -48,6 +49,7 @@ export class ReplicatedVm {
     | 'has'
     | 'keepsMemory'
     | 'send'
+    | 'end'
     | 'reserve'
     | 'saveEvidence'
   >;
@@ -164,14 +166,19 @@ export class ReplicatedVm {
    * is brought in sync first.
    */
   plannedTransfer(to: NodeId | null, handOver: () => Promise<TransferOutcome>): Promise<TransferOutcome> {
-    const { planned, guard } = this.parts;
-    const { clock, pace } = this.ports;
+    const { guard } = this.parts;
+    const { clock } = this.ports;
     const refusal = (): Promise<TransferOutcome> | null => {
       const reason = to === null ? null : guard.objection(clock.now(), to);
       return reason === null ? null : Promise.resolve({ ok: false, to, reason, code: 'TRANSFER_REFUSED' });
     };
-    pace.wake(clock.now());
-    return refusal() ?? planned.ask(to, () => refusal() ?? handOver());
+    return refusal() ?? this.transferWhenReady(to, () => refusal() ?? handOver());
+  }
+
+  /** As `plannedTransfer`, whatever faults the target has had. */
+  transferWhenReady(to: NodeId | null, handOver: () => Promise<TransferOutcome>): Promise<TransferOutcome> {
+    this.ports.pace.wake(this.ports.now());
+    return this.parts.planned.ask(to, handOver);
   }
 
   /**
@@ -208,15 +215,16 @@ export class ReplicatedVm {
   }
 
   /**
-   * Called when the replica stops. Drops the guest and reports that, so that no boot waits for this member.
-   * With `keepsGuest`, a guest that is marked as having the VM's state is kept instead, for the next daemon
-   * to adopt.
+   * Called when the replica stops. Without a `reason` to end it, a guest that is marked as having the VM's state
+   * is kept for the next daemon to adopt. Any other is stopped and reported, so that no boot waits for it. A
+   * quarantined guest is left to the caller, which may dump it first.
    */
-  leave(keepsGuest: boolean): void {
+  leave(reason: EndReason | null): void {
     const { keeper, queue, reporter } = this.parts;
-    if (keepsGuest && keeper.mark !== null) return queue.enqueue((guest) => queue.leave(guest));
-    keeper.send({ type: 'dropped' });
-    reporter.reportStop();
+    if (keeper.state.phase !== 'quarantined' && (reason !== null || keeper.mark === null))
+      keeper.end(reason ?? { cause: 'not-adoptable' });
+    if (keeper.mark === null) reporter.reportStop();
+    else queue.enqueue((guest) => queue.leave(guest));
   }
 
   /**
@@ -318,6 +326,7 @@ export class ReplicatedVm {
     lan.recordFrames(from, report.heard, now);
     if (from !== this.ports.consensus().primary) return;
     backups.kinds.follow(report);
+    this.parts.start.followPrimary(report);
     const { recheckedFor } = this.parts.readiness.report;
     if (report.faultAt !== 0 && report.faultAt !== recheckedFor) this.ports.pace.wake(now);
     this.recordProgress(now, 0);
@@ -348,7 +357,7 @@ export class ReplicatedVm {
       case entryKinds.vmSync:
         return transfer.target.onVmSync(op);
       case entryKinds.vmBoot:
-        return this.onBoot(op, payload, leads);
+        return this.onBoot(event, leads);
       case entryKinds.inSync:
         if (!this.parts.adoption.onEntry(event, leads)) return;
         inSync.onEntry(view, payload);
@@ -393,6 +402,7 @@ export class ReplicatedVm {
       keeper.set('disk-stalled', progress.stream.disksHang || transfer.target.stalled);
     else if (transfer.target.cannotFlush && progress.role !== 'leading')
       keeper.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
+    this.parts.adoption.tick(now);
     this.parts.growth.tick(now, record.current);
     // Frames that the taps received while no primary served are no evidence against a new primary's tap.
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
@@ -404,7 +414,8 @@ export class ReplicatedVm {
     readiness.tick(now, progress, survey);
     lastSync?.tick(leading, leading !== null && this.parts.power.desired(leading.view) === 'running');
     if (transfer.openingMs(now) > this.options.reportIntervalMs) this.dropSilentPeers();
-    keeper.send({ type: 'tick', leads: leading !== null && isHere(survey) });
+    keeper.tick(leading !== null && isHere(survey));
+    this.parts.start.tick(now, survey, guestIsVm);
     disks?.refresh(
       now,
       survey.own.rank === 'eligible',
@@ -479,7 +490,7 @@ export class ReplicatedVm {
         this.ports.dropConnection(peer, 'it is silent, and may hold up a checkpoint');
   }
 
-  private onBoot(op: Op, payload: Uint8Array, leads: boolean): void {
+  private onBoot({ op, view, payload }: Extract<PlaneEvent, { type: 'control' }>, leads: boolean): void {
     const { boots, roster, lastSync, transfer, keeper } = this.parts;
     boots.booted(payload, leads, this.ports.now());
     roster.inSync.booted();
@@ -489,7 +500,7 @@ export class ReplicatedVm {
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
     const here = this.options.canRunGuest && !outdated && (leads || payload[0] !== bootModes.clone);
     if (here) roster.unlogged.booted();
-    keeper.send({ type: 'vm-boot', op, here });
+    keeper.send({ type: 'vm-boot', op, here, view });
   }
 
   private onEntered(phase: GuestPhase): void {
@@ -561,7 +572,7 @@ export class ReplicatedVm {
     // This primary's first log entry for the in-sync set stops all guests of earlier views from being adopted
     // after a daemon restart. So its own guest must be marked as adoptable first.
     const awaitsMark = keeper.runs && !caughtUp && keeper.mark?.view !== view;
-    const guestIsVm = here && !awaitsMark && (disks?.isKnown(view) ?? true);
+    const guestIsVm = here && !awaitsMark && !power.hasUnrecordedPress && (disks?.isKnown(view) ?? true);
     if (guestIsVm && mayServe && this.gateView !== 0) {
       this.ports.plane.openGate(this.gateView);
       this.gateView = 0;

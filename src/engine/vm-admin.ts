@@ -18,6 +18,8 @@ import type { ShapeChange } from './vm/shape-change.js';
 export interface VmStatus {
   readonly starting: boolean;
   readonly bootWait: BootWait | null;
+  /** Why the guest that the previous daemon has left cannot be resumed; null: it can, or there is none. */
+  readonly adoptionObstacle: string | null;
   /** The number of boots in quick succession. */
   readonly recentBoots: number;
   readonly desired: DesiredState;
@@ -34,7 +36,7 @@ export interface VmStatus {
 export class VmAdmin {
   readonly shape: Pick<ShapeChange, 'pending' | 'order' | 'stage' | 'retire'>;
   readonly growth: Pick<DiskGrowth, 'has' | 'growAlone' | 'failure'>;
-  readonly power: Pick<Power, 'depart' | 'press'>;
+  readonly power: Pick<Power, 'depart' | 'shutDownAlone' | 'hasUnrecordedPress'>;
   readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
   readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
   private readonly parts: VmParts;
@@ -51,9 +53,10 @@ export class VmAdmin {
   }
 
   get status(): VmStatus {
-    const { boots, power, lastSync, backups, readiness, disks } = this.parts;
+    const { boots, power, lastSync, backups, readiness, disks, adoption, start } = this.parts;
     return {
-      starting: boots.starting,
+      starting: boots.starting || start.resyncs,
+      adoptionObstacle: adoption.obstacle,
       bootWait: boots.wait,
       recentBoots: boots.rests.quickBoots,
       desired: power.desired(this.view),
@@ -82,6 +85,10 @@ export class VmAdmin {
 
   setPower(desired: 'running' | 'down', graceMs: Milliseconds): Promise<ChangeOutcome> {
     return this.parts.power.order(desired, graceMs, this.view);
+  }
+
+  shutDownForHost(graceMs: Milliseconds): Promise<ChangeOutcome> {
+    return this.parts.power.order('down', graceMs, this.view, 'host-shutdown');
   }
 
   restart(order: Omit<RestartOrder, 'view'>): void {

@@ -4,6 +4,8 @@
  */
 import type { CoreStatus } from '../consensus/core.js';
 import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
+import type { BootableSet } from '../guest/bootable-set.js';
+import type { RecordDisruption } from '../guest/disruptions.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import type { TransferRecord } from '../transfer/types.js';
@@ -22,6 +24,7 @@ import type { SharedMembership } from './members/shared-membership.js';
 import { SharedRecord } from './members/shared-record.js';
 import { DiskGrowth } from './sessions/disk-growth.js';
 import { SessionDriver } from './sessions/driver.js';
+import { GuestStart } from './sessions/guest-start.js';
 import { LastSync } from './sessions/last-sync.js';
 import { branchIdOf } from './sessions/resync-source-steps.js';
 import type { EngineOptions, EnginePorts } from './types.js';
@@ -55,6 +58,7 @@ export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly latency: FsyncTimes;
   readonly leaseMs: () => Milliseconds;
   readonly isDurable: () => boolean;
+  readonly recordDisruption: RecordDisruption;
   readonly now: () => Milliseconds;
   readonly stopped: () => boolean;
   readonly consensus: () => CoreStatus;
@@ -101,7 +105,21 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     },
   };
   const sendReport = (): void => reporter.report();
-  const disks = ports.disks && new DiskRecord(noted, ports.disks, { peers, clock, log, stopped, sendReport });
+  const { recordDisruption } = ports;
+  const bootable = (): BootableSet => roster.bootable.current;
+  const isBootable = (): boolean => bootable().members.includes(self);
+  const disks =
+    ports.disks &&
+    new DiskRecord(noted, ports.disks, {
+      peers,
+      clock,
+      log,
+      stopped,
+      sendReport,
+      isBootable,
+      recordDisruption,
+    });
+  const requestTick = (): void => ports.pace.requestTick();
   const queue = new GuestQueue(
     { plane, guest, disks: ports.disks, log, stuck: (): void => keeper.resumeFailed() },
     options.transfer.files.dirty,
@@ -113,19 +131,32 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
   const panicked = (detail: string): void =>
     void parts().guard.observe(now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail });
   const keeper = new GuestKeeper(
-    { hasDisks: disks !== null, outputWaits: options.release !== 'immediate', haltedMs },
+    { outputWaits: options.release !== 'immediate', haltedMs },
     {
-      ...{ plane, queue, now, log, fail, leads, entered, memoryFailed, panicked },
-      requestTick: () => ports.pace.requestTick(),
+      ...{
+        plane,
+        queue,
+        now,
+        log,
+        fail,
+        leads,
+        entered,
+        memoryFailed,
+        panicked,
+        requestTick,
+        recordDisruption,
+      },
       mark: (mark) => guest?.survival?.mark(mark),
     },
   );
-  const adoption = new Adoption(options, { plane, guest, keeper, queue, peers, disks, log, protocolOf });
+  const adoption = new Adoption(options, {
+    ...{ plane, guest, keeper, queue, peers, disks, log, protocolOf, bootable, now, requestTick },
+  });
   const isPaused = (): boolean => parts().transfer.pauses;
   const isResyncing = (): boolean => parts().transfer.receiving !== null;
   const checkpoints = new CheckpointTest(options.transfer.files.state, { keeper, queue, log, isResyncing });
   const primary = (): NodeId | null => consensus().primary;
-  const probed = { plane, guest, volumes, scheduler, keeper, checkpoints, log, primary, isPaused };
+  const probed = { plane, guest, volumes, scheduler, keeper, adoption, checkpoints, log, primary, isPaused };
   const readiness = new Readiness(self, options.readiness, probed);
   const host = (): Omit<HostReport, 'reaches'> => ({
     ...readiness.report,
@@ -148,7 +179,8 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
 
 /** Builds the parts for boots, power, cluster changes and faults. */
 function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, built: GuestParts) {
-  const { plane, guest, peers, latency, clock, log, protocolOf, stopped, announce, keepRecord } = ports;
+  const { plane, peers, latency, clock, log, protocolOf, stopped, announce, keepRecord, recordDisruption } =
+    ports;
   const { disks, queue, keeper, readiness, roster } = built;
   const record = new SharedRecord(options, {
     plane,
@@ -161,8 +193,17 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     keepRecord,
   });
   const shape = new ShapeChange(options.shape ?? null, record);
-  const boots = new Boots(options, { plane, keeper, roster, disks, shape, log, announce });
-  const power = new Power(options, { keeper, queue, roster, boots, record, announce, protocolOf });
+  const boots = new Boots(options, { plane, keeper, roster, disks, shape, log, announce, recordDisruption });
+  const power = new Power(options, {
+    keeper,
+    queue,
+    roster,
+    boots,
+    record,
+    announce,
+    protocolOf,
+    recordDisruption,
+  });
   const memberChanges = new MemberChanges(options, {
     membership: ports.membership,
     latency,
@@ -178,7 +219,6 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
   });
   const guard = new Guard(options, {
     plane,
-    guest,
     peers,
     boots,
     keeper,
@@ -257,6 +297,7 @@ function replicationParts(
     log,
     protocolOf,
     hasDisks: disks !== null,
+    recordDisruption: ports.recordDisruption,
     cpuMismatch: ports.cpuMismatch,
     turnBoard: ports.turnBoard,
     isDurable: ports.isDurable,
@@ -280,5 +321,6 @@ function replicationParts(
   const growth = new DiskGrowth({ guest, queue, transfer, clock, log });
   const resyncs = transfer.queue;
   const outputs = new OutputChecks({ ...options.outputs, self }, { plane, guard, resyncs, clock, log, fail });
-  return { transfer, barrier, backups, lastSync, growth, outputs, planned: new PlannedTransfer(transfer) };
+  const [planned, start] = [new PlannedTransfer(transfer), new GuestStart(options, { keeper, transfer })];
+  return { transfer, barrier, backups, lastSync, growth, outputs, planned, start };
 }

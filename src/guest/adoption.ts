@@ -15,6 +15,7 @@ import { viewOfOp } from '../wire/view-table.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { LoggedEntry } from './bootable-set.js';
+import type { EndReason } from './disruptions.js';
 
 /** The log as a daemon finds it at its start. */
 export interface RecoveredFacts {
@@ -25,15 +26,17 @@ export interface RecoveredFacts {
   readonly baseView: View;
 }
 
-/**
- * Returns why the recovered log rules out adopting the guest that the previous daemon left, or null if it
- * does not. Entries that arrive later may still rule it out.
- */
-export function whyStale(mark: GuestMark, { tail, setEntries, baseView }: RecoveredFacts): string | null {
-  if (tail.last.op < mark.bootOp || baseView > mark.view) return 'the log lacks entries that could tell';
-  if (setEntries.some(({ kind, op }) => kind === entryKinds.vmBoot && op > mark.bootOp))
-    return 'the VM has booted since';
-  const isLater = ({ kind, op }: LoggedEntry): boolean =>
-    kind === entryKinds.inSync && viewOfOp(tail.table, op) > mark.view;
-  return setEntries.some(isLater) ? 'another guest may have served since' : null;
+/** Returns the proof in the recovered log that the guest is obsolete; null: there is none. Later entries may be. */
+export function whyObsolete(mark: GuestMark, { tail, setEntries }: RecoveredFacts): EndReason | null {
+  const boot = setEntries.find(({ kind, op }) => kind === entryKinds.vmBoot && op > mark.bootOp);
+  if (boot !== undefined) return { cause: 'superseded', op: boot.op };
+  const view = Math.max(
+    ...setEntries.filter(({ kind }) => kind === entryKinds.inSync).map(({ op }) => viewOfOp(tail.table, op)),
+  );
+  return view > mark.view ? { cause: 'stale', view } : null;
+}
+
+/** Whether the recovered log lacks entries that could show the guest to be obsolete. It must not resume then. */
+export function isUnprovable(mark: GuestMark, { tail, baseView }: RecoveredFacts): boolean {
+  return tail.last.op < mark.bootOp || baseView > mark.view;
 }

@@ -55,6 +55,8 @@ export interface BootPolicyOptions {
   readonly firstBootWaitMs: number;
   /** If only the primary boots (`clone`): how long a boot stays incomplete while initial syncs are due. */
   readonly fillWaitMs: number;
+  /** The guest counts as ready after a time, and does not report it. */
+  readonly isReadyByTimer?: boolean;
   /** How long input waits for members that have not reported, since they may have a guest too. */
   readonly rebootWaitMs: number;
   /** How long to wait for the other guests once a quorum is ready. */

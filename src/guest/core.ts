@@ -10,6 +10,8 @@ import { assert } from '../lib/assert.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import { decideDisruption } from './disruptions.js';
+import type { Disruption, EndReason } from './disruptions.js';
 import { assertTransition, reportedBootOp } from './state.js';
 import type { Conditions, GuestState, Running } from './state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
@@ -28,16 +30,26 @@ export interface VmHistory {
   readonly ranBootOp: Op;
   /** The number of guests that this replica has booted. */
   readonly boots: number;
+  /** The boot whose local guest has had a press of its power button that the cluster record lacks; 0: none. */
+  readonly pressedBootOp: Op;
 }
 
 /** These status flags describe the member and not its guest's memory, so they survive a checkpoint. */
 const outlastCheckpoints: readonly GuestCondition[] = ['reserved', 'host-degraded'];
 const none: Conditions = new Map();
+const starting: Conditions = new Map([['starting', Infinity]]);
 
 export class GuestCore {
   private readonly options: GuestOptions;
   private current: GuestState = { phase: 'absent', crashed: false };
-  private vm: VmHistory = { bootOp: 0, endedOp: 0, admittedBootOp: 0, ranBootOp: 0, boots: 0 };
+  private vm: VmHistory = {
+    bootOp: 0,
+    endedOp: 0,
+    admittedBootOp: 0,
+    ranBootOp: 0,
+    boots: 0,
+    pressedBootOp: 0,
+  };
   private marked: GuestMark | null = null;
   private out: GuestEffect[] = [];
 
@@ -77,9 +89,9 @@ export class GuestCore {
     const state = this.current;
     switch (event.type) {
       case 'vm-boot':
-        return this.onBoot(event.op, event.here);
+        return this.onBoot(event.op, event.here, event.view);
       case 'vm-halt':
-        return this.endRun(event.op);
+        return this.precedesOrphan(event.op, event.view) ? undefined : this.endRun(event.op);
       case 'set-changed':
         return this.onSetChanged(now, event.chosen);
       case 'served':
@@ -94,13 +106,19 @@ export class GuestCore {
         return this.onAdmitted(event.bootOp);
       case 'gate-opened':
         return this.makeAuthoritative('served');
+      case 'attached':
+        return this.onAttached();
+      case 'running':
+        return this.onRunning(now, event.bootOp);
       case 'ready':
-        return this.onReady(now, event.bootOp);
+        this.onRunning(now, event.bootOp);
+        return this.setCondition(now, 'starting', 0);
       case 'halted':
         return this.onHalted(now, event);
-      case 'crashed':
-        return this.onCrashed(event.reason);
+      case 'not-started':
+        return this.onLost({ cause: 'no-state', detail: event.reason });
       case 'overwritten':
+        if (!this.mayEnd({ cause: 'resync', from: event.from })) return;
         return this.enterInactive({ phase: 'receiving', conditions: this.lastingConditions });
       case 'checkpoint-arrived':
         return this.enterInactive({
@@ -115,9 +133,11 @@ export class GuestCore {
         return;
       case 'activated':
         return this.onActivated(event.op);
-      case 'dropped':
-        if (state.phase !== 'absent' && state.phase !== 'quarantined') this.stop();
-        return;
+      case 'end':
+        return this.onEnd(event.reason);
+      case 'power-button':
+        this.vm = { ...this.vm, pressedBootOp: event.unrecorded ? this.vm.bootOp : 0 };
+        return this.marked === null ? undefined : this.markFor(this.marked.view, this.marked.bootOp);
       case 'condition':
         return this.setCondition(now, event.condition, event.until);
       case 'quarantine':
@@ -125,28 +145,36 @@ export class GuestCore {
       case 'dumped':
         if (state.phase === 'quarantined') this.current = { ...state, dumped: true };
         return;
-      case 'discard':
-        if (state.phase === 'quarantined') this.stop();
-        return;
       case 'tick':
         return this.onTick(now, event.leads);
     }
   }
 
-  private onBoot(op: Op, here: boolean): void {
+  private onBoot(op: Op, here: boolean, view: View | undefined): void {
     assert(op >= this.vm.endedOp, 'boots and halts come in the order of the log');
     const state = this.current;
+    // The data plane may assume that this entry boots a local guest, and would then wait for it.
+    const expectNone: GuestEffect = { type: 'deliver', mode: 'none', bootOp: op };
+    if (this.precedesOrphan(op, view)) return void this.out.push(expectNone);
     this.setMark(null);
     this.vm = { ...this.vm, bootOp: op, endedOp: op, boots: this.vm.boots + Number(here) };
+    const reason = { cause: 'superseded', op } as const;
     if (!here) {
-      // The data plane may assume that this entry boots a local guest, and would then wait for it.
-      this.out.push({ type: 'deliver', mode: 'none', bootOp: op });
-      return state.phase === 'quarantined' && state.fault === 'guest' ? this.stop() : this.endRun(op);
+      this.out.push(expectNone);
+      return state.phase === 'quarantined' && state.fault === 'guest' ? this.stop(reason) : this.endRun(op);
     }
+    if (state.phase === 'adopted') this.stop(reason);
+    else if (!this.mayEnd(reason)) return;
     const evidence = state.phase === 'quarantined' && !state.dumped ? state.reason : null;
     this.trace('info', 'the guest boots');
     this.out.push({ type: 'admit', admit: false }, { type: 'start', bootOp: op, evidence });
     this.enter({ phase: 'booting', bootOp: op });
+  }
+
+  /** A member that has lost its log fetches entries from before the boot of the guest that it has found. */
+  private precedesOrphan(op: Op, view: View = Infinity): boolean {
+    const { marked } = this;
+    return this.current.phase === 'adopted' && marked !== null && view <= marked.view && op <= marked.bootOp;
   }
 
   /**
@@ -155,7 +183,7 @@ export class GuestCore {
    */
   private endRun(op: Op): void {
     this.vm = { ...this.vm, endedOp: op };
-    if ('bootOp' in this.current) this.stop();
+    if ('bootOp' in this.current) this.stop({ cause: 'superseded', op });
   }
 
   /**
@@ -164,31 +192,43 @@ export class GuestCore {
    */
   private onSetChanged(now: Milliseconds, chosen: boolean): void {
     if (chosen) return this.makeAuthoritative('operator');
+    if (this.current.phase === 'booting') this.current = { ...this.current, stale: true };
     if (this.current.phase === 'running' && this.current.basis === 'boot')
       this.setCondition(now, 'stale', Infinity);
   }
 
-  private onFound(mark: GuestMark): void {
-    const { bootOp } = mark;
+  private onFound(mark: GuestMark | null): void {
     this.marked = mark;
-    this.vm = { ...this.vm, bootOp, endedOp: bootOp, admittedBootOp: bootOp, ranBootOp: bootOp };
+    this.enter({ phase: 'adopted', bootOp: mark?.bootOp ?? 0, attached: false });
+  }
+
+  private onAttached(): void {
+    const state = this.current;
+    if (state.phase !== 'adopted') return;
+    const { bootOp } = state;
+    const pressedBootOp = this.marked?.pressed === true ? bootOp : 0;
+    this.vm = {
+      ...this.vm,
+      bootOp,
+      endedOp: bootOp,
+      admittedBootOp: bootOp,
+      ranBootOp: bootOp,
+      pressedBootOp,
+    };
+    this.current = { ...state, attached: true };
     this.trace('info', 'the guest has outlived its daemon, and is adopted');
-    this.out.push({ type: 'adopt', bootOp });
-    this.enter({ phase: 'adopted', bootOp, attached: false });
   }
 
   private onLeads(view: View): void {
     const state = this.current;
     const runs = state.phase === 'running' && state.admitted && !this.has('passive') && !this.has('stale');
-    if (runs || (state.phase === 'adopted' && state.attached)) this.setMark({ view, bootOp: state.bootOp });
+    if (runs || (state.phase === 'adopted' && state.attached)) this.markFor(view, state.bootOp);
   }
 
   private onServed(view: View): void {
     if (this.marked === null || view <= this.marked.view) return;
-    this.setMark(null);
-    if (this.current.phase !== 'adopted') return;
-    this.trace('info', 'the adopted guest is stale: another one has served since');
-    this.stop();
+    if (this.current.phase === 'adopted') this.stop({ cause: 'stale', view });
+    else this.setMark(null);
   }
 
   private onAdoption(now: Milliseconds, { op, view, own }: Extract<GuestEvent, { type: 'adoption' }>): void {
@@ -200,8 +240,12 @@ export class GuestCore {
     this.run({ bootOp: state.bootOp, syncOp: op, since: now, basis: 'served' });
   }
 
+  private markFor(view: View, bootOp: Op): void {
+    this.setMark({ view, bootOp, ...(this.vm.pressedBootOp === bootOp && { pressed: true }) });
+  }
+
   private setMark(mark: GuestMark | null): void {
-    if (mark?.view === this.marked?.view) return;
+    if (mark?.view === this.marked?.view && mark?.pressed === this.marked?.pressed) return;
     this.marked = mark;
     this.out.push({ type: 'mark', mark });
   }
@@ -224,12 +268,13 @@ export class GuestCore {
     this.out.push({ type: 'admit', admit: true });
   }
 
-  private onReady(now: Milliseconds, bootOp: Op): void {
-    if (this.current.phase === 'adopted') this.current = { ...this.current, attached: true };
+  private onRunning(now: Milliseconds, bootOp: Op): void {
     if (this.current.phase !== 'booting' || this.current.bootOp !== bootOp) return;
-    this.trace('info', 'the guest is ready');
+    const { stale } = this.current;
+    this.trace('info', 'the guest runs');
     this.out.push({ type: 'deliver', mode: 'running', bootOp });
-    this.run({ bootOp, syncOp: 0, since: now, basis: 'boot' });
+    this.run({ bootOp, syncOp: 0, since: now, basis: 'boot' }, starting);
+    if (stale) this.setCondition(now, 'stale', Infinity);
   }
 
   private onLoaded(
@@ -238,8 +283,8 @@ export class GuestCore {
   ): void {
     assert(this.current.phase === 'applying', 'only a checkpoint that has arrived is loaded');
     assert(op > bootOp, 'a checkpoint is of a guest that was booted before it');
-    if (op < this.vm.endedOp) return this.stop();
-    this.vm = { ...this.vm, bootOp: Math.max(this.vm.bootOp, bootOp) };
+    if (op < this.vm.endedOp) return this.stop({ cause: 'superseded', op: this.vm.endedOp });
+    this.vm = { ...this.vm, bootOp: Math.max(this.vm.bootOp, bootOp), pressedBootOp: 0 };
     if (bootOp !== this.vm.ranBootOp) this.trace('info', 'initial sync completed');
     const conditions =
       passive === true ? new Map(this.lastingConditions).set('passive', Infinity) : this.lastingConditions;
@@ -270,35 +315,42 @@ export class GuestCore {
   private onHalted(now: Milliseconds, { cause, as }: Extract<GuestEvent, { type: 'halted' }>): void {
     const { phase, bootOp, syncOp } = this.summary;
     if (phase === 'halted' || phase === 'quarantined') return;
-    // An installed system may reboot before it is ready, for example after fsck. A guest without disks would
-    // repeat that for ever, so its early halt counts as a crash.
-    const expected = phase === 'running' || (phase === 'booting' && this.options.hasDisks);
-    if (!expected) return this.onCrashed(`QEMU_LOST the guest ended by ${cause} before it was ready`);
+    if (phase !== 'running' && phase !== 'booting')
+      return this.onEnd({ cause: 'dead', detail: `QEMU_LOST the guest ended by ${cause} while ${phase}` });
     this.trace('info', `the guest has halted: ${cause}`);
     const stale = this.has('stale') || (as === 'backup' && !this.options.outputWaits);
-    const conditions: Conditions = stale ? new Map([['stale', Infinity]]) : none;
+    const conditions = new Map(phase === 'booting' || this.has('starting') ? starting : none);
+    if (stale) conditions.set('stale', Infinity);
     this.enterInactive({ phase: 'halted', bootOp, syncOp, cause, as, since: now, conditions });
   }
 
-  private onCrashed(reason: string): void {
+  private onEnd(reason: EndReason): void {
+    const { phase } = this.current;
+    if (reason.cause === 'dead') return this.onLost(reason);
+    if (phase === 'absent' || (phase === 'quarantined' && reason.cause !== 'order')) return;
+    this.stop(reason);
+  }
+
+  private onLost(reason: Extract<EndReason, { detail: string }>): void {
     const { phase } = this.current;
     if (phase === 'absent') return;
     // If no guest has ever run here, its files or options are wrong, and another boot would not help.
     if (phase === 'booting' && this.vm.ranBootOp === 0)
-      return void this.out.push({ type: 'fail', why: reason });
-    this.trace('error', reason);
-    this.stop(true);
+      return void this.out.push({ type: 'fail', why: reason.detail });
+    this.trace('error', reason.detail);
+    this.stop(reason, true);
   }
 
   private onQuarantine(
     now: Milliseconds,
     { reason, fault }: Extract<GuestEvent, { type: 'quarantine' }>,
   ): void {
-    if (this.current.phase !== 'running') return;
+    if (this.current.phase !== 'running' || !this.decide({ act: 'freeze', reason })) return;
+    const text = `GUEST_FROZEN ${reason.detail}`;
     this.setMark(null);
-    this.trace('error', reason);
+    this.trace('error', text);
     this.out.push({ type: 'freeze' });
-    this.enterInactive({ phase: 'quarantined', reason, since: now, fault, dumped: false });
+    this.enterInactive({ phase: 'quarantined', reason: text, since: now, fault, dumped: false });
   }
 
   private setCondition(now: Milliseconds, condition: GuestCondition, until: Milliseconds): void {
@@ -323,13 +375,37 @@ export class GuestCore {
     for (const [condition, until] of this.conditions)
       if (until <= now) this.setCondition(now, condition, until);
     const state = this.current;
-    if (state.phase === 'halted' && !leads && now - state.since >= this.options.haltedMs) this.stop();
+    if (state.phase === 'halted' && !leads && now - state.since >= this.options.haltedMs)
+      this.stop({ cause: 'halted' });
   }
 
-  private stop(crashed = false): void {
+  /** `crashed`: status reports the guest as lost. */
+  private stop(
+    reason: EndReason,
+    crashed = reason.cause === 'replaced' && this.current.phase === 'running',
+  ): void {
+    if (!this.mayEnd(reason)) return;
+    const state = this.current;
+    const hung = state.phase === 'adopted' && !state.attached;
     this.setMark(null);
-    this.out.push({ type: 'stop' });
+    this.out.push({ type: 'stop', hung });
     this.enterInactive({ phase: 'absent', crashed });
+  }
+
+  private mayEnd(reason: EndReason): boolean {
+    const state = this.current;
+    if (state.phase === 'absent') return true;
+    // The boot of a guest whose log was lost may have a higher op than all of the log that has replaced it.
+    const bootOp = state.phase === 'adopted' && !state.attached ? 0 : reportedBootOp(state);
+    return this.decide({
+      act: 'end-guest',
+      reason,
+      guest: { phase: state.phase, bootOp, mark: this.marked },
+    });
+  }
+
+  private decide(disruption: Disruption): boolean {
+    return decideDisruption(disruption, (record) => this.out.push({ type: 'disruption', record }));
   }
 
   /** Enters a state in which no guest executes the log, and stops input and delivery. */

@@ -3,8 +3,9 @@
  *
  * A guest outlives its daemon, so a restart of the daemon waits for nothing. A shutdown of the host ends the
  * guest. The primary therefore hands over first, and waits as long as a resync that would allow a handover
- * makes progress. If no successor can be expected, it shuts the guest down. The other members stay until the
- * primary has done one or the other, because both need a majority.
+ * makes progress. If handovers fail and another member is in sync, it exits, and the VM fails over as after a
+ * crash. Only if no other member has the guest's state does it shut the guest down. The other members stay
+ * until the primary has done one of these, because all need a majority.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -23,11 +24,17 @@ export interface DepartureFacts {
   /** The other members that are about to stop. */
   readonly departing: readonly NodeId[];
   readonly witnesses: readonly NodeId[];
+  /** The other members whose guests could continue the VM after a crash of this host, even if they have a fault. */
+  readonly inSync: readonly NodeId[];
+  /** The members to which a planned transfer would be refused, because of an earlier fault. They are tried last. */
+  readonly avoided: readonly NodeId[];
   /**
    * Set if the local guest may have the VM's newest state. Only a `running` guest can react to its power
    * button.
    */
   readonly newest: 'running' | 'paused' | null;
+  /** The power button of the local guest was pressed without a majority, and no other guest has that state. */
+  readonly isPressed: boolean;
   /**
    * The VM's power state, valid on the primary. `off`: the guest has shut down, and the final resync of its
    * disks to the backups has ended.
@@ -55,7 +62,10 @@ export class Departure {
   private readonly began: Milliseconds;
   private progress = { token: '', at: 0 };
   private primarySeenAt: Milliseconds;
-  private handovers = 0;
+  /** The target of each handover so far, and when the first began. */
+  private readonly tried: NodeId[] = [];
+  private firstTriedAt: Milliseconds = Infinity;
+  private hasShutDown = false;
   private departing: readonly NodeId[] = [];
 
   constructor(reason: DepartureReason, now: Milliseconds) {
@@ -74,7 +84,7 @@ export class Departure {
     const { self, led, progress } = facts;
     if (progress !== this.progress.token) this.progress = { token: progress, at: now };
     if (led !== null) this.primarySeenAt = now;
-    if (this.reason === 'restart') return this.beforeRestart(facts);
+    if (this.reason === 'restart') return this.beforeRestart(now, facts);
     if (this.reason === 'shutdown' && now - this.began < bounds.departureSettleMs)
       return wait('looking for other hosts that shut down');
     if (now - this.began >= bounds.departureMaxMs + bounds.guestShutdownMs + bounds.lastSyncOffMs)
@@ -83,33 +93,62 @@ export class Departure {
     return led.primary === self ? this.asPrimary(now, facts, led.verdict) : this.asBackup(now, facts, led);
   }
 
-  private beforeRestart(facts: DepartureFacts): DepartureStep {
+  private beforeRestart(now: Milliseconds, facts: DepartureFacts): DepartureStep {
     if (facts.led?.primary !== facts.self) return go('this replica is not the primary');
-    const successor = staying(facts, facts.led.verdict).find(({ standing }) => standing === 'in-sync');
-    if (successor !== undefined && this.handovers === 0) return this.handOver(successor);
+    const successor = this.successors(facts, facts.led.verdict).find(
+      ({ node, standing }) => standing === 'in-sync' && !this.tried.includes(node),
+    );
+    if (successor !== undefined) return this.handOver(now, successor);
     return go('the guest is paused until the daemon is back');
   }
 
   private asPrimary(now: Milliseconds, facts: DepartureFacts, verdict: Verdict<NodeId>): DepartureStep {
     if (facts.power === 'off') return go('the VM is off');
-    if (facts.power === 'going-off')
-      return wait('waiting for the guest to shut down, and for its disks to be synced');
     const others = staying(facts, verdict);
+    const holders = others.filter(
+      ({ node, standing }) => facts.inSync.includes(node) && standing !== 'incompatible',
+    );
+    if (facts.isPressed && holders.length > 0)
+      return go('the majority is back: the VM fails over to an in-sync backup');
+    // A member that has come into sync since can still save a guest that ignores its power button.
+    if (facts.power === 'going-off' && !(this.hasShutDown && holders.length > 0))
+      return wait('waiting for the guest to shut down, and for its disks to be synced');
     const having = (standing: Member['standing']): Member | undefined =>
       others.find((member) => member.standing === standing);
-    const successor = having('in-sync') ?? having('out-of-sync');
+    const [successor] = this.successors(facts, verdict);
     const syncing = having('syncing');
     const missing = having('unreachable') ?? having('no-guest') ?? having('faulty');
-    if (this.hasTime(now)) {
-      if (successor !== undefined) return this.handOver(successor);
+    const hasTriedAll = successor !== undefined && this.tried.includes(successor.node);
+    const prefersFailover =
+      hasTriedAll &&
+      verdict.tolerated > 0 &&
+      holders.length > 0 &&
+      now - this.firstTriedAt >= bounds.departureHandoverMs;
+    if (this.hasTime(now) && !prefersFailover) {
+      if (successor !== undefined) return this.handOver(now, successor);
       if (syncing !== undefined)
         return wait(`waiting for the resync of replica ${syncing.node}, which will take over`);
       if (missing !== undefined && this.reason === 'shutdown')
         return wait(`waiting for replica ${missing.node}, which could take over`);
+      if (facts.newest === 'paused' && this.reason === 'shutdown')
+        return wait('waiting for the guest to be adopted');
     }
+    if (holders.length > 0) return go('no handover has succeeded: the VM fails over to an in-sync backup');
     if (this.reason === 'stop')
       return go('no other member can take over: the guest is paused until the daemon is back');
+    if (facts.newest === 'paused') return go('no other member can take over, and the guest cannot run');
+    this.hasShutDown = true;
     return { action: 'shut-down', text: 'no other member can take over: shutting the guest down' };
+  }
+
+  /** The members to hand over to, the best first. One that has failed comes after those tried less often. */
+  private successors(facts: DepartureFacts, verdict: Verdict<NodeId>): Member[] {
+    const tries = ({ node }: Member): number => this.tried.filter((one) => one === node).length;
+    const cost = ({ node, standing }: Member): number =>
+      2 * Number(facts.avoided.includes(node)) + Number(standing !== 'in-sync');
+    return staying(facts, verdict)
+      .filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync')
+      .sort((a, b) => tries(a) - tries(b) || cost(a) - cost(b));
   }
 
   private asBackup(
@@ -145,8 +184,9 @@ export class Departure {
     return go('there is no primary');
   }
 
-  private handOver({ node }: Member): DepartureStep {
-    this.handovers++;
+  private handOver(now: Milliseconds, { node }: Member): DepartureStep {
+    this.tried.push(node);
+    this.firstTriedAt = Math.min(this.firstTriedAt, now);
     return { action: 'hand-over', to: node, text: `handing over to replica ${node}` };
   }
 

@@ -63,7 +63,8 @@ export const countAfterHalt = 0;
 
 /**
  * The `count` of a log entry that lets the primary resume a guest adopted from its previous daemon. That
- * guest has missed input which the others have executed, so they all become stale.
+ * guest has missed input which the others have executed, so they all become stale. The entry repeats the
+ * bootable members, whose disks stay valid until output is released without them.
  */
 export const countOnAdoption = bootableBit - 1;
 

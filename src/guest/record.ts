@@ -9,7 +9,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import { fieldsOf } from '../wire/unpacked.js';
-import type { View } from '../wire/viewstamp.js';
+import type { Op, View } from '../wire/viewstamp.js';
 import { isArchiveRun, isScheduleOrder, later } from './schedule.js';
 import type { ArchiveRun, ScheduleOrder } from './schedule.js';
 import { isLaterOrder, isShapeOrder } from './shape.js';
@@ -22,8 +22,13 @@ export interface PowerOrder {
   readonly view: View;
   readonly count: number;
   readonly desired: DesiredState;
-  /** With `down`: how long the guest has to shut down. */
+  /** With `down`, and for a reboot: how long the guest has to shut down. */
   readonly graceMs: Milliseconds;
+  /**
+   * Falcon presses the power button of this boot for a reboot or, with `down`, because the primary's host
+   * shuts down. The power-off that follows is not the guest's own choice, in whichever view it happens.
+   */
+  readonly pressedBootOp?: Op;
 }
 
 export interface MemberHost {
@@ -102,9 +107,9 @@ export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
 
 export function isRecordEntry(value: unknown): value is RecordEntry {
   const { power, hosts, disks, halt, shape, schedule, backupRun } = fieldsOf<RecordEntry>(value);
-  const { view, count, desired, graceMs } = fieldsOf<PowerOrder>(power);
+  const { view, count, desired, graceMs, pressedBootOp = 0 } = fieldsOf<PowerOrder>(power);
   return (
-    areCounts([view, count, graceMs]) &&
+    areCounts([view, count, graceMs, pressedBootOp]) &&
     desiredStates.some((one) => one === desired) &&
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
     (shape === undefined || isShapeOrder(shape)) &&

@@ -64,7 +64,8 @@ export interface Adopted {
 export type GuestState =
   /** There is no guest. `crashed`: the last one exited unexpectedly. */
   | { readonly phase: 'absent'; readonly crashed: boolean }
-  | { readonly phase: 'booting'; readonly bootOp: Op }
+  /** `stale`: the log has recorded an in-sync set since this boot. */
+  | { readonly phase: 'booting'; readonly bootOp: Op; readonly stale?: true }
   | Running
   /** A resync writes the guest's memory in place, so the guest is unusable if the source dies. */
   | { readonly phase: 'receiving'; readonly conditions: Conditions }

@@ -1,12 +1,12 @@
 /** The events and effects of `GuestCore` (core.ts). Effects are carried out in order. */
-import type { Milliseconds } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import type { DisruptionRecord, EndReason, FreezeReason } from './disruptions.js';
 import type { Halted, Quarantined } from './state.js';
 
 export interface GuestOptions {
-  readonly hasDisks: boolean;
   /** Output waits for the in-sync set, so a member of the set cannot lack state that clients have seen. */
   readonly outputWaits: boolean;
   /**
@@ -19,9 +19,9 @@ export interface GuestOptions {
 export type GuestEvent =
   // ---- from the log
   /** A `vm-boot` log entry. `here`: this replica boots a guest. Otherwise it gets one by an initial sync. */
-  | { readonly type: 'vm-boot'; readonly op: Op; readonly here: boolean }
+  | { readonly type: 'vm-boot'; readonly op: Op; readonly here: boolean; readonly view?: View }
   /** The VM has halted: no guest outlives this entry. */
-  | { readonly type: 'vm-halt'; readonly op: Op }
+  | { readonly type: 'vm-halt'; readonly op: Op; readonly view?: View }
   /**
    * A log entry has recorded the in-sync set. `chosen`: with it an operator has chosen the local guest to
    * serve.
@@ -40,31 +40,32 @@ export type GuestEvent =
   | { readonly type: 'admitted'; readonly bootOp: Op }
   | { readonly type: 'gate-opened' }
   // ---- from the hypervisor
-  /**
-   * Sent at the daemon's start: a guest has outlived the previous daemon, and the recovered log does not show
-   * it to be stale.
-   */
-  | { readonly type: 'found'; readonly mark: GuestMark }
+  /** Sent at the daemon's start: a guest has outlived the previous daemon. */
+  | { readonly type: 'found'; readonly mark: GuestMark | null }
+  | { readonly type: 'attached' }
+  /** The booted guest executes. It has the status flag `starting` until it is `ready`. */
+  | { readonly type: 'running'; readonly bootOp: Op }
   | { readonly type: 'ready'; readonly bootOp: Op }
   | { readonly type: 'halted'; readonly cause: Halted['cause']; readonly as: Halted['as'] }
-  /** `reason` begins with an error code. */
-  | { readonly type: 'crashed'; readonly reason: string }
+  /** The hypervisor could not be started. `reason` begins with an error code. */
+  | { readonly type: 'not-started'; readonly reason: string }
   // ---- from state transfer
-  | { readonly type: 'overwritten' }
+  | { readonly type: 'overwritten'; readonly from: NodeId }
   | { readonly type: 'checkpoint-arrived' }
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
   /** The passive guest holds a streamed checkpoint of a new primary, whose view began at `op`. */
   | { readonly type: 'continued'; readonly op: Op }
   /** The passive guest has become active, and runs from its checkpoint at `op`. */
   | { readonly type: 'activated'; readonly op: Op }
-  /** The guest is no longer usable, and is stopped. A quarantined guest is kept. */
-  | { readonly type: 'dropped' }
   // ---- from health monitoring and from operators
   /** Sets a status flag of the guest, such as `stale`, until `until`. A time in the past clears it. */
   | { readonly type: 'condition'; readonly condition: GuestCondition; readonly until: Milliseconds }
-  | { readonly type: 'quarantine'; readonly reason: string; readonly fault: Quarantined['fault'] }
+  | { readonly type: 'quarantine'; readonly reason: FreezeReason; readonly fault: Quarantined['fault'] }
   | { readonly type: 'dumped' }
-  | { readonly type: 'discard' }
+  /** Stops the guest, if the reason holds. A quarantined guest is kept unless it is dead, or on an order. */
+  | { readonly type: 'end'; readonly reason: EndReason }
+  /** The power button was pressed without the cluster's knowledge, or the cluster has recorded that since. */
+  | { readonly type: 'power-button'; readonly unrecorded: boolean }
   | { readonly type: 'tick'; readonly leads: boolean };
 
 export type GuestEffect =
@@ -73,11 +74,6 @@ export type GuestEffect =
    * must be dumped first.
    */
   | { readonly type: 'start'; readonly bootOp: Op; readonly evidence: string | null }
-  /**
-   * Attaches to the guest that the previous daemon left. The event `ready` follows, and the guest stays
-   * paused.
-   */
-  | { readonly type: 'adopt'; readonly bootOp: Op }
   /** Resumes the guest adopted from the previous daemon. It executes the entries after `op`. */
   | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
   /**
@@ -85,7 +81,9 @@ export type GuestEffect =
    * The mark must be stored before any later effect is carried out.
    */
   | { readonly type: 'mark'; readonly mark: GuestMark | null }
-  | { readonly type: 'stop' }
+  /** `hung`: the hypervisor may never answer the commands that are queued for it. */
+  | { readonly type: 'stop'; readonly hung: boolean }
+  | { readonly type: 'disruption'; readonly record: DisruptionRecord }
   | { readonly type: 'freeze' }
   /**
    * Sets whether the data plane delivers entries to a guest. The data plane ignores this if it has seen a

@@ -83,10 +83,26 @@ export interface Verdict<Name> {
   readonly designed: number;
   /** Set while `tolerated` is reduced because not all reachable members have stored a membership change. */
   readonly membershipChanging?: true;
+  /** The backups whose disks a check has found to differ from the primary's. `tolerated` is 0 then. */
+  readonly disksDiffer?: readonly Name[];
+  /** What `vm.ready` names, while the guest does not report it. It affects neither service nor protection. */
+  readonly notReady?: 'agent' | 'service';
   /** Why clients get no responses; null: it serves. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];
+}
+
+/** Converts between the ids and the names of members. */
+export function renamed<From, To>(
+  { members, disksDiffer, ...rest }: Verdict<From>,
+  rename: (node: From) => To,
+): Verdict<To> {
+  return {
+    ...rest,
+    members: members.map((member) => ({ ...member, node: rename(member.node) })),
+    ...(disksDiffer && { disksDiffer: disksDiffer.map(rename) }),
+  };
 }
 
 /** The primary's guest runs with the newest state, whether or not its output reaches clients. */

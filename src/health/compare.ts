@@ -39,7 +39,7 @@ export function successorFor(cause: Fault, own: Member, among: readonly Member[]
     fault === cause || (severityOf(fault) > severityOf(cause) && !own.faults.includes(fault));
   const worst = ({ faults }: Member): number => Math.max(-1, ...faults.map(severityOf));
   const [best] = among
-    .filter((member) => isEligible(member) && !member.faults.some(rulesOut))
+    .filter((member) => isEligible(member) && !member.departing && !member.faults.some(rulesOut))
     .sort((a, b) => Number(a.resyncing) - Number(b.resyncing) || worst(a) - worst(b));
   return best?.node ?? null;
 }

@@ -9,6 +9,8 @@
  *   a checkpoint is overdue    the local guest is discarded
  *   a checkpoint cannot be     the guest is discarded if that lasts     the guest is kept
  *   loaded
+ *   swtpm has exited, or an    that member leads; once it serves, the   the guest is kept
+ *   adoption is blocked        local guest is discarded
  *   a checkpoint is stalled    an out-of-sync guest is discarded        the guest is kept
  *                              before its input exhausts the log
  *   corrected host error       noted; a series degrades the host        noted

@@ -29,6 +29,8 @@ const table = {
    * reset, and all other members are resynced.
    */
   GUEST_ADOPTED: impairments.cannotWrite,
+  /** The guest's swtpm has exited. The guest runs on, but completes no checkpoint. */
+  TPM_LOST: impairments.cannotWrite,
   LOG_VOLUME_FULL: impairments.cannotWrite,
   IMAGE_VOLUME_FULL: impairments.cannotWrite,
   /**
@@ -48,6 +50,8 @@ const table = {
   CHECKPOINT_OVERDUE: impairments.blocked,
   GUEST_UNRESPONSIVE: impairments.blocked,
   GUEST_HALTED: impairments.blocked,
+  /** The member's guest has outlived its daemon, and the new daemon cannot resume it yet. */
+  ADOPTION_BLOCKED: impairments.blocked,
   IMAGE_VOLUME_FAILED: impairments.blocked,
   LOG_VOLUME_FAILED: impairments.blocked,
   QEMU_HUNG: impairments.blocked,
@@ -88,6 +92,8 @@ export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   LOG_VOLUME_FULL: 'the volume of its log is full',
   CHECKPOINT_OVERDUE: 'its QEMU completes no checkpoint',
   CHECKPOINT_UNLOADABLE: 'its QEMU cannot load the checkpoint',
+  ADOPTION_BLOCKED: 'its guest is paused, and cannot be adopted yet',
+  TPM_LOST: "its guest's swtpm has exited",
   PEER_LINK_DOWN: 'another member does not receive from it',
   LOG_LAGGING: 'its log lags',
 };

@@ -5,7 +5,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasNoState, leastImpaired } from './compare.js';
 import { impairmentOf, impairments, stallOf } from './faults.js';
-import type { StoppingFault } from './faults.js';
+import type { Fault, StoppingFault } from './faults.js';
 import type { HealthOptions, Member, Step } from './types.js';
 
 interface Stall {
@@ -24,24 +24,35 @@ function servesInstead(member: Member, own: Member): boolean {
  * Whether a stalled passive guest must be discarded to free the log. A guest that cannot be activated
  * consumes no input, so this member would soon stop acknowledging entries, which could block the primary.
  */
-function holdsUpLog({ own, others, inputFillsLog }: Step): boolean {
-  const isReplaced = !own.inSync && others.some((member) => servesInstead(member, own));
-  return inputFillsLog && own.faults.includes('CHECKPOINT_STALLED') && isReplaced;
+function holdsUpLog({ own, inputFillsLog }: Step): boolean {
+  return inputFillsLog && own.faults.includes('CHECKPOINT_STALLED') && !own.inSync;
 }
+
+/** No wait ends these faults once another member serves: only a new QEMU process does. */
+const lastingFaults: readonly Fault[] = ['ADOPTION_BLOCKED', 'TPM_LOST'];
 
 export class StallRules {
   private readonly options: HealthOptions;
   private stall: Stall | null = null;
+  /** Who serves in place of a guest with a lasting fault. A single report of that may be out of date. */
+  private successor: Stall['successor'] = null;
 
   constructor(options: HealthOptions) {
     this.options = options;
   }
 
   tick(step: Step): void {
-    const { now, own, disksElsewhere, emit } = step;
+    const { now, own, others, disksElsewhere, emit } = step;
+    const by = others.find((member) => servesInstead(member, own))?.node ?? null;
     if (own.phase === 'booting' && own.faults.includes('IMAGE_VOLUME_FAILED') && disksElsewhere)
-      return emit({ type: 'discard', cause: 'IMAGE_VOLUME_FAILED' });
-    if (holdsUpLog(step)) return emit({ type: 'discard', cause: 'CHECKPOINT_STALLED' });
+      return emit({ type: 'discard', cause: 'IMAGE_VOLUME_FAILED', by: null });
+    if (by !== null && holdsUpLog(step)) return emit({ type: 'discard', cause: 'CHECKPOINT_STALLED', by });
+    const lasting = lastingFaults.find((fault) => own.faults.includes(fault));
+    const isLasting = lasting !== undefined && own.phase !== 'absent' && own.phase !== 'quarantined';
+    if (!isLasting || by !== this.successor?.node)
+      this.successor = isLasting && by !== null ? { node: by, since: now } : null;
+    if (isLasting && now >= (this.successor?.since ?? Infinity) + this.options.servedMs)
+      return emit({ type: 'discard', cause: lasting, by });
     const cause = stallOf(own);
     // A frozen guest is kept for the operator.
     if (cause === undefined || own.phase === 'quarantined') this.stall = null;
@@ -61,6 +72,6 @@ export class StallRules {
     const isReplaced = stall.successor !== null && now >= stall.successor.since + servedMs;
     if (now < stall.since + discardAfterMs[cause] || !(isReplaced || hasNoState(own))) return;
     this.stall = null;
-    emit({ type: 'discard', cause });
+    emit({ type: 'discard', cause, by: node ?? null });
   }
 }

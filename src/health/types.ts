@@ -37,6 +37,8 @@ export interface Member extends Faulty {
   /** False only if the member is proven to have no guest. */
   readonly mayHaveGuest: boolean;
   readonly passive: boolean;
+  /** The member is about to stop. */
+  readonly departing: boolean;
   /** The member is the primary, and its guest runs as the VM. */
   readonly serves: boolean;
   /**
@@ -113,7 +115,9 @@ export type HealthEffect =
   | { readonly type: 'pause'; readonly cause: StoppingFault }
   | {
       readonly type: 'discard';
-      readonly cause: StoppingFault | 'IMAGE_VOLUME_FAILED' | 'CHECKPOINT_STALLED';
+      readonly cause: Fault;
+      /** The member that serves in its place; null: the guest has no state. */
+      readonly by: NodeId | null;
     };
 
 export interface Incident {

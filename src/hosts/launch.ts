@@ -14,6 +14,7 @@ import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { claimCluster, launchLock } from '../api/host/claim.js';
 import { fetchStatus } from '../api/admin/client.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 import { loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
@@ -27,6 +28,7 @@ import {
   stopCluster,
   stopDaemons,
   stopKeepingGuests,
+  stopOrder,
   tapWatchArguments,
   usesNamespaces,
 } from '../api/host/lifecycle.js';
@@ -34,7 +36,7 @@ import type { Say } from '../api/host/lifecycle.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';
-import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { repositoryRoot } from '../lib/root.js';
 import { monotonicMs } from '../lib/time.js';
@@ -126,7 +128,7 @@ async function start(
       if (tapsOf(place.config, node).length > 0) spawnTapWatch(place.directory, node.name);
     return launched;
   } catch (error) {
-    await undoStart(place, nodes, adopts, say);
+    await undoStart(place, nodes, { adopts, error }, say);
     throw error;
   }
 }
@@ -139,20 +141,33 @@ function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[], adopts:
   );
 }
 
-/** After a start that failed or was interrupted. A guest that was there before may be the only copy, and stays for the next start. */
-export function undoStart(
+/**
+ * After a start that failed or was interrupted. A guest that was there before may be the only copy, and stays for the
+ * next start. One that has begun to serve since is ended only by the operator's interrupt.
+ */
+export async function undoStart(
   place: ClusterPlace,
   nodes: readonly NodeConfig[],
-  adopts: boolean,
+  { adopts, error }: { readonly adopts: boolean; readonly error: unknown },
   say: Say,
 ): Promise<void> {
-  return (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
+  const isOrder = asFalconError(error).code === 'INTERRUPTED';
+  const statuses = await Promise.all(nodes.map((node) => statusNow(place, node)));
+  // A daemon that does not answer may serve.
+  const mayServe = ({ name }: NodeConfig, at: number): boolean => {
+    const guest = statuses[at]?.guest;
+    return guest === undefined ? !adopts && hasGuest(place, name) : guest.newest === true;
+  };
+  const serving = nodes.find(mayServe);
+  if (serving !== undefined && !isOrder)
+    return say(`${serving.name} has the VM's guest, so the replicas keep running; falcon down stops them`);
+  await (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
 }
 
 /** Stops what was launched. One node alone leaves the namespaces and the shared memory to the others. */
 export async function takeBack(place: ClusterPlace, nodes: readonly NodeConfig[], say: Say): Promise<void> {
   if (nodes.length === place.config.nodes.length) await stopCluster(repositoryRoot, place, say);
-  else await stopDaemons(place, nodes, say);
+  else await stopDaemons(place, nodes, stopOrder, say);
 }
 
 function spawnDaemon(directory: string, node: NodeConfig, adopts: boolean): Launched {
@@ -208,8 +223,8 @@ async function waitForAnswers(
     interrupt.check();
     const dead = started.find(({ ended }) => ended !== null);
     if (dead !== undefined) throw new FalconError('START_FAILED', endOf(dead));
-    const answers = await Promise.all(waiting.map(({ node }) => answersNow(place, node)));
-    waiting = waiting.filter((_, i) => answers[i] !== true);
+    const answers = await Promise.all(waiting.map(({ node }) => statusNow(place, node)));
+    waiting = waiting.filter((_, i) => answers[i] === null);
     const first = waiting[0];
     if (first === undefined) return;
     if (monotonicMs() >= end)
@@ -218,15 +233,9 @@ async function waitForAnswers(
   }
 }
 
-async function answersNow(place: ClusterPlace, node: NodeConfig): Promise<boolean> {
-  try {
-    await fetchStatus(nodePaths(place.directory, node.name).adminSocket, {
-      timeoutMs: boundsOf(place).adminRequestMs,
-    });
-    return true;
-  } catch {
-    return false;
-  }
+function statusNow(place: ClusterPlace, node: NodeConfig): Promise<ReplicaStatus | null> {
+  const timeoutMs = boundsOf(place).adminRequestMs;
+  return fetchStatus(nodePaths(place.directory, node.name).adminSocket, { timeoutMs }).catch(() => null);
 }
 
 export function endOf(started: Launched): string {

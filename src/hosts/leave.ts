@@ -4,7 +4,7 @@ import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import type { NodeConfig } from '../api/config/config.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import { hasGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
+import { hasGuest, noGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, formatError } from '../lib/errors.js';
@@ -17,8 +17,9 @@ import type { StopReason } from './unit.js';
 export async function tidyUnit(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
   // The unit may have been refused because a replica runs that is none of its own.
   await refuseSecondStart(place, [node]);
-  if (!hasGuest(place, node.name) || stopReason(place.config.cluster) === 'shutdown')
-    return tidyHost(place, node, say);
+  if (!hasGuest(place, node.name)) return tidyHost(place, node, noGuest, say);
+  if (stopReason(place.config.cluster) === 'shutdown')
+    return tidyHost(place, node, { cause: 'host-shutdown' }, say);
   say(`falcon: ${place.config.cluster}: QEMU stays for the next daemon; falcon down ends it`);
 }
 

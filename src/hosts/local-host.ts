@@ -29,9 +29,10 @@ import {
   refuseSecondStart,
   removeShared,
   stopDaemons,
+  stopOrder,
   stopKeepingGuests,
 } from '../api/host/lifecycle.js';
-import type { Say } from '../api/host/lifecycle.js';
+import type { EndReason, Say } from '../api/host/lifecycle.js';
 import { requestConsole } from '../api/admin/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
@@ -155,8 +156,9 @@ export class LocalHost implements Host {
         () => false,
       );
     let ended = false;
+    const { restarts } = unit;
     const settled = async (): Promise<boolean> => {
-      ended = !unit.active;
+      ended = !unit.active || unit.restarts >= restarts + bounds.unitStartsAwaited;
       return ended || (await answers());
     };
     const timeoutMs = timeoutOf(this.place.config, 'daemonStartMs');
@@ -170,9 +172,9 @@ export class LocalHost implements Host {
     refuseElsewhere(this.place);
     const { running } = await this.fate();
     // Asked by its socket it does not hand over first: that was done before, or all are stopped.
-    await stopDaemons(this.place, [this.node], this.say);
+    await stopDaemons(this.place, [this.node], stopOrder, this.say);
     this.unit?.stop();
-    if (this.node.ssh !== null) await tidyHost(this.place, this.node, this.say);
+    if (this.node.ssh !== null) await tidyHost(this.place, this.node, stopOrder, this.say);
     return running;
   }
 
@@ -286,9 +288,14 @@ export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Sa
 }
 
 /** Removes what a replica leaves outside its directory. */
-export async function tidyHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
+export async function tidyHost(
+  place: ClusterPlace,
+  node: NodeConfig,
+  reason: EndReason,
+  say: Say,
+): Promise<void> {
   refuseElsewhere(place);
-  await stopDaemons(place, [node], say);
+  await stopDaemons(place, [node], reason, say);
   new DiskPulse(nodePaths(place.directory, node.name).directory).ended();
   leaveBridges([...tapsOf(place.config, node).map(({ tap }) => tap), ...addedTaps(place.config, node)]);
   removeShared(place.config.cluster, say);

@@ -23,6 +23,7 @@ import type { NodeConfig } from '../api/config/config.js';
 import { isRemovedBy } from '../api/config/membership.js';
 import type { HandlersOf } from '../api/admin/request-table.js';
 import { bootId } from '../lib/boot-id.js';
+import { hasGuest } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { whyNoPort } from '../lib/bridge-port.js';
 import { dependsOnHost } from '../lib/cpu.js';
@@ -169,6 +170,8 @@ async function startAlone(params: HostParams<'start-alone'>): Promise<boolean> {
     fitDisks(place, node);
     return await host.start();
   } catch (error) {
+    // Its guest may be the VM, which therefore still counts as being here.
+    if (hasGuest(place, node.name)) throw error;
     // Nothing may try again by itself: the VM goes elsewhere.
     permit.withhold();
     await host.stop();

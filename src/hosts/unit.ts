@@ -91,6 +91,11 @@ export class ReplicaUnit {
     return state === 'active' || state === 'activating' || state === 'reloading';
   }
 
+  /** How often systemd has started it again since it was last started on request. */
+  get restarts(): number {
+    return Number(says('systemctl', 'show', '--property=NRestarts', '--value', this.name));
+  }
+
   /** The line of its journal that explains best why it is no more; null if there is none. */
   get lastWords(): string | null {
     const words = ['--unit', this.name, '--output=cat', '--no-pager', '--lines', journalLines];

@@ -120,6 +120,8 @@ export const defaultBounds = {
   settleReports: 20,
   /** A guest that is to shut down gets the power button again: it may have been booting. */
   powerButtonMs: 3_000,
+  /** A guest that still runs so long after Falcon pressed its power button has ignored that. */
+  powerButtonReasonMs: 3_600_000,
   /** The agent is asked less often, since each request starts a program in the guest. */
   agentShutdownMs: 30_000,
   /** How long a change of the cluster record may take to reach a majority. */
@@ -279,8 +281,11 @@ export const defaultBounds = {
   /** A killed QEMU gives its memory back before it ends. */
   guestKillMs: 30_000,
   guestEndLookMs: 10,
-  /** A QEMU that has outlived its daemon passes its descriptors within this time, or is ended. */
-  orphanAnswerMs: 10_000,
+  /** A command reports a failed start after so many attempts of the unit, which keeps trying. */
+  unitStartsAwaited: 5,
+  /** A QEMU that has outlived its daemon passes its descriptors within this time, or counts as silent. */
+  orphanAnswerMs: 1_000,
+  orphanFilesMaxBytes: 1 << 17,
   /** How often an adopted QEMU and its swtpm, which are no children of the daemon, are looked for. */
   orphanLookMs: 250,
   /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */
@@ -656,6 +661,8 @@ export const defaultBounds = {
   departureMaxMs: 900_000,
   /** And so long for a primary. */
   departureElectionMs: 3_000,
+  /** A primary repeats failed handovers for so long before it exits, and leaves the VM to a failover. */
+  departureHandoverMs: 5_000,
   departurePollMs: 250,
   departureLapseMs: 10_000,
   /** The taps are compared with the configuration so often, and soon after each change of a link. */

@@ -1,5 +1,5 @@
 /** A VM's protection verdict in the fleet's terms. */
-import { isRunning, memberIn, verdictOf } from '../api/admin/protection.js';
+import { hasRunningGuest, isRunning, memberIn, verdictOf } from '../api/admin/protection.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import type { MemberState } from '../fleet/types.js';
 
@@ -25,5 +25,5 @@ export function stateOf(node: string, own: ReplicaStatus | null, primary: Replic
 function ownState(own: ReplicaStatus | null): MemberState {
   if (own === null) return 'away';
   if (own.power?.desired === 'stopped') return 'stopped';
-  return own.role === 'witness' || own.guest.state === 'ready' ? 'whole' : 'filling';
+  return own.role === 'witness' || hasRunningGuest(own) ? 'whole' : 'filling';
 }

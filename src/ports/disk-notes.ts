@@ -33,8 +33,16 @@ export interface GuestWrites {
   readonly unflushedMs: number;
 }
 
+export interface FileState {
+  readonly inode: bigint;
+  readonly bytes: bigint;
+  readonly modifiedNs: bigint;
+}
+
 export interface DiskNotes {
   readonly note: DiskNote;
+  /** Whether an image has been written since a paused guest, its only writer, has recorded `paused`. */
+  isEditedSince(paused: readonly FileState[]): boolean;
   /** Resolves when it is on disk, and needs no free space. One write at a time. Errors: those of the file system. */
   write(note: DiskNote): Promise<void>;
   /** Records in the background that the replica runs, the note's `servedOp`, and how new the images are. */

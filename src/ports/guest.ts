@@ -1,17 +1,24 @@
 /** What runs the guest of a replica. */
 import type { DiskPlace } from '../lib/disks.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import type { FileState } from './disk-notes.js';
 
 /** The guest of this boot has all that clients were told in this view and earlier ones. */
 export interface GuestMark {
   readonly view: View;
   readonly bootOp: Op;
+  /** Its power button was pressed for its host's shutdown, and the cluster record lacks that. */
+  readonly pressed?: true | undefined;
 }
 
 export interface GuestCallbacks {
   /** No earlier guest runs any more, and the new one has not been started. `links`: the sockets of one that is adopted. */
   readonly onEmpty: (links?: readonly number[]) => void;
+  /** A guest that was booted executes. */
+  readonly onRunning?: () => void;
+  /** It has finished its boot, as `vm.ready` defines that. This may never happen. */
   readonly onReady: () => void;
+  /** The hypervisor has exited, or has reported that the guest cannot continue. */
   readonly onExit: (reason: string) => void;
   /** The guest has reset itself or powered off. It stands, and its dirty log can still be collected. */
   readonly onHalt?: (cause: 'reset' | 'poweroff') => void;
@@ -84,14 +91,31 @@ export interface GuestMemory {
   readonly variables?: Pick<DiskPlace, 'path' | 'bytes'> | undefined;
 }
 
+/** A guest that has outlived its daemon. */
+export interface OrphanFacts {
+  /** null: it cannot be adopted. `unknown`: its hypervisor does not respond. */
+  readonly mark: GuestMark | null | 'unknown';
+}
+
+export type AdoptionOutcome =
+  /** It is paused, and its dirty log is off. */
+  | { readonly type: 'attached' }
+  /** The hypervisor reports a state from which no guest continues. */
+  | { readonly type: 'dead'; readonly detail: string }
+  | { readonly type: 'blocked'; readonly detail: string };
+
 /** Of a guest that can outlive its daemon (src/guest/adoption.ts). */
 export interface GuestSurvival {
-  /** The guest that the last daemon has left, until `adopt` or `stop`; null: none. Without a mark it is stale. */
-  readonly orphan: { readonly mark: GuestMark | null } | null;
+  /** The guest that the last daemon has left, until it is attached or stopped; null: none. */
+  readonly orphan: OrphanFacts | null;
   /** In force when it returns, also if the daemon is killed then. */
   mark(mark: GuestMark | null): void;
-  /** Attaches the orphan to the rings. It is paused, and its dirty log is off. Errors: QEMU_FAILED, QMP_FAILED. */
-  adopt(callbacks: GuestCallbacks): Promise<void>;
+  /** Reports the orphan's exit from now on. */
+  watch(onExit: GuestCallbacks['onExit']): void;
+  /** Attaches the orphan to the rings. It may be repeated after any other outcome, and after any error. */
+  adopt(callbacks: GuestCallbacks): Promise<AdoptionOutcome>;
+  /** The files that the hypervisor had open when it paused without a daemon; null: it has not recorded them. */
+  pausedFiles(): readonly FileState[] | null;
 }
 
 /** The guest of a replica: QEMU, or the built-in service. */
@@ -100,8 +124,8 @@ export interface GuestRunner extends GuestMemory {
   readonly survival?: GuestSurvival;
   /**
    * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after the
-   * other. `onReady` is called once when the service inside answers. `onExit` is called once when the guest ends without having been told to, or is
-   * not ready in time; the reason begins with a code. With `logDirty` the dirty log is on from the first instruction.
+   * other. `onExit` is called once when the guest ends without having been told to;
+   * the reason begins with a code. With `logDirty` the dirty log is on from the first instruction.
    */
   start(callbacks: GuestCallbacks, logDirty?: boolean): Promise<void>;
   /** Like `pause`, and also for a guest that has halted: it writes nothing more before `stop`. */
@@ -128,6 +152,8 @@ export interface GuestRunner extends GuestMemory {
    */
   dump(paged: boolean, limitMs: number): Promise<string>;
   readonly pid: number | null;
+  /** Its swtpm has exited. The guest runs on, but has no TPM and completes no checkpoint. */
+  readonly hasLostTpm?: boolean;
   /** Debian's source version of the QEMU that was started last; null if unknown. */
   readonly qemuVersion?: string | null;
 }

@@ -61,6 +61,8 @@ export const memberFaults = [
   'LOG_VOLUME_FULL',
   'CHECKPOINT_OVERDUE',
   'CHECKPOINT_UNLOADABLE',
+  'ADOPTION_BLOCKED',
+  'TPM_LOST',
 ] as const;
 export type MemberFault = (typeof memberFaults)[number];
 
@@ -103,6 +105,8 @@ export const guestConditions = [
   'resume-failed',
   /** Its member leads, and has not opened its gate. */
   'failing-over',
+  /** It has not finished its boot, as `vm.ready` defines that. It serves and is replicated all the same. */
+  'starting',
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
 

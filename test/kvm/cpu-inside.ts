@@ -38,7 +38,6 @@ function guestIn(directory: string, cpuModel: string): KvmGuest {
     address: '10.77.1.10/24',
     ready: 'started',
     readyAfterMs: 0,
-    readyTimeoutMs: 60_000,
     user: null,
     directory,
     ramDirectory: join(directory, 'memory'),

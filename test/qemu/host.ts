@@ -100,7 +100,6 @@ export class Host implements GuestCallbacks {
       ramDirectory,
       ramName: 'n1',
       user: guestUser(this.directory),
-      readyTimeoutMs: READY_MS,
       warn: (text) => this.happened.push(text),
       ...options,
     });

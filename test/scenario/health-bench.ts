@@ -45,6 +45,7 @@ export function clusterFrom(words: readonly string[], faults: readonly Fault[][]
       inSync: is('fit'),
       mayHaveGuest: is('fit', 'live', 'loading', 'holders'),
       passive: is('passive'),
+      departing: is('departing'),
       serves: is('serving'),
       owesResponse: is('owing'),
       resyncing: false,

@@ -23,7 +23,7 @@ for (const file of readdirSync(directory)) {
 }
 
 void t.test('a rule that would end the last good guest breaks an assertion', async (t) => {
-  const discard = { type: 'discard', cause: 'DISK_FAILED' } as const;
+  const discard = { type: 'discard', cause: 'DISK_FAILED', by: null } as const;
   t.throws(() => assertLastGuestKept(discard, clusterFrom(['whole', 'fit=0,2'])), /until another has served/);
   const because = { source: 'test', scope: 'host', severity: 'fatal', detail: '' } as const;
   const freeze = { type: 'decided', decision: 'freeze', because, reason: '', afterMs: 0 } as const;

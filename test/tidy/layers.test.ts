@@ -73,7 +73,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     members: ['create', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
     selftest: ['create', 'lifecycle', 'observe'],
-    libvirt: ['create', 'lifecycle', 'members'],
+    libvirt: ['create', 'lifecycle', 'members', 'observe'],
   },
   'native/plane': {
     replication: [],

@@ -42,6 +42,7 @@ function faultsOf(silent: 'qemu' | 'volumes', starvation: Starvation): readonly 
     scheduler: { starvation: () => starvation },
     keeper: { state: { phase: 'running' }, has: () => false },
     checkpoints: { run: () => undefined, hasFailed: false },
+    adoption: { obstacle: null },
     primary: () => null,
     log: () => undefined,
   };

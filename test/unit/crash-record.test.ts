@@ -38,7 +38,9 @@ async function crashed(test: Test, kind: 'file' | 'device' = 'file') {
   const beside = join(directory, 'disk.copy');
   const disk = { name: 'disk', path, beside, bytes: sizeMiB * mebibyte, bus: 'virtio-blk' } as const;
   const start = (hasOrphan = false, bytes = disk.bytes): DiskNoteFile =>
-    new DiskNoteFile(directory, [{ ...disk, bytes }], undefined, undefined, { hasOrphan });
+    new DiskNoteFile(directory, [{ ...disk, bytes }], undefined, undefined, {
+      orphan: hasOrphan ? { files: null, isOnlyWriter: true } : undefined,
+    });
   const notes = start();
   await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
   const generations = new DiskGenerations([sizeMiB]);

@@ -19,7 +19,8 @@ function factsOf({ backup = 'in-sync', witness = 'witness', ...changes }: Scene)
     votes: standing !== 'unreachable',
   }));
   return {
-    ...{ self: 0, departing: [], witnesses: [2], power: 'on', progress: '' },
+    ...{ self: 0, departing: [], witnesses: [2], avoided: [], power: 'on', progress: '', isPressed: false },
+    inSync: backup === 'in-sync' ? [1] : [],
     newest: (changes.self ?? 0) === 0 ? 'running' : null,
     led: { primary: 0, verdict: { serving: true, tolerated: 1, designed: 1, outage: null, members } },
     ...changes,
@@ -65,6 +66,33 @@ void t.test("the primary's host shuts down", async (t) => {
   );
   t.same(actions('shutdown', { power: 'going-off' }, most), ['wait']);
   t.same(actions('shutdown', { power: 'off' }, settled), ['go']);
+});
+
+void t.test('a host that shuts down does no worse than one that crashes', async (t) => {
+  const late = settled + bounds.departureHandoverMs;
+  t.same(
+    actions('shutdown', {}, settled, late - 1, late),
+    ['hand-over', 'hand-over', 'go'],
+    'handovers fail',
+  );
+  t.same(actions('shutdown', { avoided: [1] }, settled), ['hand-over'], 'the only successor has had a fault');
+  t.same(
+    actions('shutdown', { backup: 'faulty', inSync: [1] }, settled, grace),
+    ['wait', 'go'],
+    'it has one now, and is in sync',
+  );
+  const returns = (now: number): Scene =>
+    now === grace ? { backup: 'unreachable' } : { power: 'going-off' };
+  t.same(actions('shutdown', returns, grace, grace + 1), ['shut-down', 'go'], 'it comes into sync late');
+});
+
+void t.test('every successor is tried, the preferred one first', async (t) => {
+  const departure = new Departure('shutdown', 0);
+  const facts = factsOf({ witness: 'in-sync', witnesses: [], inSync: [1, 2], avoided: [1] });
+  t.same(
+    [1, 2, 3].map((ms) => departure.next(settled + ms, facts).to),
+    [2, 1, 2],
+  );
 });
 
 void t.test('a plain stop never shuts the guest down', async (t) => {

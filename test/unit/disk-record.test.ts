@@ -21,6 +21,7 @@ class Notes implements DiskNotes {
   readonly crashRecord = {} as DiskNotes['crashRecord'];
   readonly pulses: number[] = [];
   readonly beat = ({ servedOp }: DiskNote): void => void this.pulses.push(servedOp);
+  readonly isEditedSince = (): boolean => false;
   readonly seal = (): Promise<void> => Promise.resolve();
   constructor(content: DiskContent) {
     this.note = {
@@ -75,6 +76,8 @@ class Members {
       sendReport: () => this.sendReport(self),
       log: () => undefined,
       stopped: () => false,
+      isBootable: () => true,
+      recordDisruption: () => undefined,
     });
   }
 
@@ -210,7 +213,7 @@ t.test("an operator's word", async (t) => {
   t.equal(members.records[1]!.choose(2, 2), null);
   await stored();
   t.equal(members.origin(1, 2).member, 2);
-  members.records[2]!.invalidate();
+  members.records[2]!.stagingFailed(true);
   await stored();
   t.match(members.records[1]!.choose(2, 3), /not consistent/);
   members.notes[2]!.at = 9000;
@@ -319,7 +322,9 @@ t.test('a claim counts once it is stored, and damage at once', async (t) => {
   const record = new Members(['whole']).records[0]!;
   record.claim(1);
   t.same([record.note.servedView, record.isKnown(1)], [0, false]);
-  record.invalidate();
+  record.stagingFailed(false);
+  t.equal(record.content, 'whole', 'an error alone revokes no disks that could boot');
+  record.stagingFailed(true);
   t.equal(record.content, 'partial');
   const places = [{ name: 'a', path: 'a', beside: 'a.copy', bytes: 0, bus: 'virtio-blk' } as const];
   t.same(record.placesForInitialSync(places), places, 'nothing is written in place yet');

@@ -27,7 +27,7 @@ class Bench {
       () => true,
     );
     this.keeper = new GuestKeeper(
-      { hasDisks: true, outputWaits: false, haltedMs: 2000 },
+      { outputWaits: false, haltedMs: 2000 },
       {
         plane,
         queue: this.queue,
@@ -40,6 +40,7 @@ class Bench {
         panicked: nothing,
         memoryFailed: nothing,
         mark: nothing,
+        recordDisruption: nothing,
       },
     );
     this.send(...events);
@@ -104,7 +105,11 @@ void t.test('an in-sync backup still protects the VM while it loads a checkpoint
     return protection({ self: 0, members, following: [1, 2], targets: new Map(), ...settings }).tolerated;
   };
   t.equal(toleratedWith(new Bench(...booted, arrived)), 1);
-  t.equal(toleratedWith(new Bench({ type: 'overwritten' }, arrived)), 0, 'unless it had no guest before');
+  t.equal(
+    toleratedWith(new Bench({ type: 'overwritten', from: 0 }, arrived)),
+    0,
+    'unless it had no guest before',
+  );
 });
 
 void t.test("a guest that was only booted serves on an operator's word", async (t) => {
@@ -113,6 +118,12 @@ void t.test("a guest that was only booted serves on an operator's word", async (
   bench.send({ type: 'set-changed', chosen: true });
   bench.keeper.set('stale', true);
   t.notOk(bench.keeper.has('stale'));
+});
+
+void t.test('a guest that still boots when the first in-sync set is recorded is stale', async (t) => {
+  const [boot, ready] = booted;
+  t.ok(new Bench(boot!, { type: 'set-changed', chosen: false }, ready!).keeper.has('stale'));
+  t.notOk(new Bench(boot!, { type: 'set-changed', chosen: false }, boot!, ready!).keeper.has('stale'));
 });
 
 void t.test('a transition that the table lacks stops the replica', async (t) => {

@@ -72,7 +72,11 @@ t.test('a member that is not ready is named, with what it lacks and a remedy', (
   );
   for (const code of Object.keys(unreadyTexts) as UnreadyCode[]) {
     const remedy = code === 'QEMU_HUNG' ? 'events /db --node h2' : 'doctor /db';
-    t.match(unreadyLine('h2', code), new RegExp(`h2 is faulty \\(${code}: .+\\)\\. Run: falcon ${remedy}$`));
+    const more = code === 'ADOPTION_BLOCKED' ? '; .+ falcon discard /db --node h2 --force gives up .+' : '';
+    t.match(
+      unreadyLine('h2', code),
+      new RegExp(`h2 is faulty \\(${code}: .+\\)${more}\\. Run: falcon ${remedy}$`),
+    );
   }
   t.equal(
     unreadyLine('h1', 'QEMU_HUNG', { outage: 'stalled' }),

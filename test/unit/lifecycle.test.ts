@@ -12,7 +12,7 @@ import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/host/cl
 import { nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
 import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { parseConfig } from '../../src/api/config/config.js';
-import { stopCluster, stopDaemons } from '../../src/api/host/lifecycle.js';
+import { stopCluster, stopDaemons, stopOrder } from '../../src/api/host/lifecycle.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
@@ -55,7 +55,7 @@ t.test('a QEMU of a directory whose path ends alike lives on', async (t) => {
   const own = await standIn(t, 'qemu-system-x86_64', netdev(place.directory));
   const other = await standIn(t, 'qemu-system-x86_64', netdev(join('/srv', place.directory)));
   const said: string[] = [];
-  await stopDaemons(place, place.config.nodes, (line) => said.push(line));
+  await stopDaemons(place, place.config.nodes, stopOrder, (line) => said.push(line));
   t.same(said, []);
   t.notOk(lives(own));
   t.ok(lives(other));

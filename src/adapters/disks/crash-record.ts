@@ -5,9 +5,8 @@
  * It is believed only if the images are those that the same run left: no older than at the time of the record, and not changed
  * after the replica ran. A block device has no times, so it must still hold the extents that had changed last.
  */
-import { createHash, subtle } from 'node:crypto';
-import { closeSync, openSync, readFileSync, readSync, rmSync, statSync } from 'node:fs';
-import { open, rm, stat } from 'node:fs/promises';
+import { readFileSync, rmSync, statSync } from 'node:fs';
+import { rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
 import { pack, unpack } from 'msgpackr';
@@ -23,6 +22,8 @@ import type { CrashRecord, IntentFiles } from '../../ports/disk-notes.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
 import type { DiskHistory, ExtentRun, StampRun } from '../../wire/disk-history.js';
 import type { JournalRecord } from './disk-journal.js';
+import { changeSince, firstExtentOf, sampleExtents } from './fingerprint.js';
+import type { LastWrites, Sample } from './fingerprint.js';
 import { intendedSince, intentsOf, resetIntents } from './write-intents.js';
 
 export const crashRecordName = 'disk-history';
@@ -53,13 +54,10 @@ export const backgroundRecordWrites: RecordWrites = {
   },
 };
 
-/** An extent of 1 MiB, numbered from the start of its disk, and its SHA-256. */
-type Sample = readonly [extent: number, digest: string];
-
 interface StoredImage {
   readonly name: string;
   readonly modifiedMs: number;
-  /** Of a block device. */
+  /** Extents of a block device, numbered from its start. */
   readonly samples: readonly Sample[];
 }
 
@@ -100,10 +98,10 @@ export class CrashRecordFile implements CrashRecord {
   }
 
   /**
-   * At a start, before anything touches the images. `run`: the one that crashed. `ranUntilMs`: the latest time at which it can have
-   * written to them. `journal`: what is about to be replayed.
+   * At a start, before anything touches the images. `run`: the one that crashed. `journal`: what is about to be
+   * replayed.
    */
-  recover(run: string, ranUntilMs: number, journal: JournalRecord, hasOrphan: boolean): void {
+  recover(run: string, writes: LastWrites, journal: JournalRecord): void {
     const stored = this.read();
     const sizes = this.disks.map(({ bytes }) => bytes / mebibyte);
     if (stored?.run !== run || stored.history.sizes.join() !== sizes.join()) return;
@@ -111,11 +109,13 @@ export class CrashRecordFile implements CrashRecord {
     if (intended === null) return;
     const written = [...intended, ...extentsOf(journal, sizes)];
     const isKept = (disk: DiskPlace, at: number): boolean =>
-      isAsStored(disk, stored.images[at], ranUntilMs, (extent) => has(written, startOf(sizes, at) + extent));
+      isAsStored(disk, stored.images[at], writes, (extent) =>
+        has(written, firstExtentOf(sizes, at) + extent),
+      );
     if (!this.disks.every(isKept)) return;
     const runs = written.map(([first, count]): StampRun => [first, count, unnumbered]);
     this.recovered = { ...stored.history, runs: [...stored.history.runs, ...runs] };
-    if (hasOrphan) this.incompleteSince = stored.knownUntil;
+    if (writes.orphan !== undefined) this.incompleteSince = stored.knownUntil;
   }
 
   /** Once the identity names this run, which makes the last one's record void. An orphan goes on with the intents that it has. */
@@ -141,7 +141,7 @@ export class CrashRecordFile implements CrashRecord {
     const images: StoredImage[] = [];
     for (const [at, { name, path }] of this.disks.entries()) {
       const modifiedMs = await this.syncImage(path);
-      const samples = this.isDevice[at] === true ? await samplesOf(path, newestOf(history, at)) : [];
+      const samples = this.isDevice[at] === true ? await sampleExtents(path, history, at) : [];
       images.push({ name, modifiedMs, samples });
     }
     const stored: Stored = { run, knownUntil, images, history };
@@ -181,59 +181,17 @@ export class CrashRecordFile implements CrashRecord {
 }
 
 function isAsStored(
-  { name, path }: DiskPlace,
+  disk: DiskPlace,
   image: StoredImage | undefined,
-  ranUntilMs: number,
+  writes: LastWrites,
   isWritten: (extent: number) => boolean,
 ): boolean {
-  if (image?.name !== name) return false;
+  if (image?.name !== disk.name) return false;
+  const extents = image.samples.filter(([extent]) => !isWritten(extent));
   try {
-    const status = statSync(path);
-    if (status.isFile()) return status.mtimeMs >= image.modifiedMs && status.ctimeMs <= ranUntilMs;
-    return image.samples.every(([extent, digest]) => isWritten(extent) || digestAt(path, extent) === digest);
+    return changeSince(disk, { modifiedMs: image.modifiedMs, extents }, writes) === null;
   } catch {
     return false;
-  }
-}
-
-/** The disk's first extent, and one of each of its newest generations' runs. Some of those will not be written again for a while. */
-function newestOf({ sizes, runs }: DiskHistory, disk: number): number[] {
-  const [start, end] = [startOf(sizes, disk), startOf(sizes, disk + 1)];
-  const byStamp = new Map<number, number>();
-  for (const [first, count, stamp] of runs)
-    if (first < end && first + count > start) byStamp.set(stamp, Math.max(first, start) - start);
-  const stamps = Float64Array.from(byStamp.keys()).sort().reverse();
-  // The steps grow, so that some samples are older than the write intents, however many generations those span.
-  const ranks = Array.from(
-    { length: bounds.diskSampleExtents },
-    (_unused, at) => Math.floor(1.5 ** at) + at - 1,
-  );
-  return [0, ...ranks.filter((rank) => rank < stamps.length).map((rank) => byStamp.get(stamps[rank]!)!)];
-}
-
-async function samplesOf(path: string, extents: readonly number[]): Promise<Sample[]> {
-  const device = await open(path, 'r');
-  try {
-    const samples: Sample[] = [];
-    const bytes = Buffer.alloc(mebibyte);
-    for (const extent of new Set(extents)) {
-      await device.read(bytes, 0, mebibyte, extent * mebibyte);
-      samples.push([extent, Buffer.from(await subtle.digest('SHA-256', bytes)).toString('hex')]);
-    }
-    return samples;
-  } finally {
-    await device.close();
-  }
-}
-
-function digestAt(path: string, extent: number): string {
-  const device = openSync(path, 'r');
-  try {
-    const bytes = Buffer.alloc(mebibyte);
-    readSync(device, bytes, 0, mebibyte, extent * mebibyte);
-    return createHash('sha256').update(bytes).digest('hex');
-  } finally {
-    closeSync(device);
   }
 }
 
@@ -242,7 +200,7 @@ function extentsOf(journal: JournalRecord, sizes: readonly number[]): ExtentRun[
     writes.map((write): ExtentRun => {
       const first = Math.floor(write.offset / mebibyte);
       const end = write.offset + ('content' in write ? write.content.length : write.zeros);
-      return [startOf(sizes, disk) + first, Math.ceil(end / mebibyte) - first];
+      return [firstExtentOf(sizes, disk) + first, Math.ceil(end / mebibyte) - first];
     }),
   );
 }
@@ -251,16 +209,12 @@ function has(runs: readonly ExtentRun[], extent: number): boolean {
   return runs.some(([first, count]) => first <= extent && extent < first + count);
 }
 
-function startOf(sizes: readonly number[], disk: number): number {
-  return sizes.slice(0, disk).reduce((sum, size) => sum + size, 0);
-}
-
 function isStored(value: unknown): value is Stored {
   const { run, knownUntil, images, history } = (value ?? {}) as Partial<Stored>;
   const isImage = (image: Partial<StoredImage> | null): boolean =>
     typeof image?.name === 'string' && typeof image.modifiedMs === 'number' && Array.isArray(image.samples);
   if (typeof run !== 'string' || !Number.isFinite(knownUntil) || !isDiskHistory(history)) return false;
-  const extents = startOf(history.sizes, history.sizes.length);
+  const extents = firstExtentOf(history.sizes, history.sizes.length);
   const fits = history.since === 0 && history.runs.every(([first, count]) => first + count <= extents);
   return fits && Array.isArray(images) && images.every(isImage);
 }

@@ -15,13 +15,15 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { decideDisruption } from '../../guest/disruptions.js';
+import type { RecordDisruption } from '../../guest/disruptions.js';
 import { bounds } from '../../lib/bounds.js';
 import { diskContents, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
 import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
-import type { DiskNote, DiskNotes, GuestWrites } from '../../ports/disk-notes.js';
+import type { DiskNote, DiskNotes, FileState, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { backgroundRecordWrites, CrashRecordFile } from './crash-record.js';
@@ -29,6 +31,8 @@ import type { RecordWrites } from './crash-record.js';
 import { DiskIdentity } from './disk-identity.js';
 import { readJournal, removeJournal, removeJournalAsync, replayWrites } from './disk-journal.js';
 import type { JournalRecord } from './disk-journal.js';
+import { isEdited } from './fingerprint.js';
+import type { OrphanWrites } from './fingerprint.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 
@@ -89,6 +93,14 @@ const backgroundWrites: NoteWrites = {
   removeJournal: removeJournalAsync,
 };
 
+export interface StartFacts {
+  /** No other member has disks, so even blank ones may boot. */
+  readonly isOnlyHost?: boolean;
+  /** The last daemon's QEMU still has the images open. */
+  readonly orphan?: OrphanWrites | undefined;
+  readonly recordDisruption?: RecordDisruption;
+}
+
 export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
   readonly files = checkpointFiles;
@@ -109,15 +121,14 @@ export class DiskNoteFile implements DiskNotes {
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
-   * damaged. `isOnlyHost`: no other member has disks, so even blank ones may boot. `hasOrphan`: the last daemon's QEMU still has
-   * the images open, and may have written at any time.
+   * damaged.
    */
   constructor(
     directory: string,
     disks: readonly DiskPlace[],
     warn: (text: string) => void = () => undefined,
     writes: NoteWrites = backgroundWrites,
-    { isOnlyHost = false, hasOrphan = false } = {},
+    { isOnlyHost = false, orphan, recordDisruption = () => undefined }: StartFacts = {},
   ) {
     this.warn = warn;
     this.writes = writes;
@@ -148,9 +159,18 @@ export class DiskNoteFile implements DiskNotes {
       .filter(({ path }) => !existsSync(path) || sizeOf(path) === 0)
       .some(({ name }) => names.includes(name));
     this.identity = new DiskIdentity(directory, disks);
-    const ranUntilMs = known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs);
-    const { same, history, crashedRun } = this.identity.examine(note, hasOrphan ? Infinity : ranUntilMs);
-    const swapped = !same && note.content === 'whole' && note.servedView > 0;
+    const untilMs = known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs);
+    const { change, history, crashedRun } = this.identity.examine(note, { untilMs, orphan });
+    const same = change === null;
+    const loss = lost ? 'missing' : change;
+    const swapped =
+      loss !== null &&
+      note.content === 'whole' &&
+      note.servedView > 0 &&
+      decideDisruption(
+        { act: 'revoke-disks', reason: { cause: 'images-changed', change: loss } },
+        recordDisruption,
+      );
     const found = lost ? 'empty' : swapped ? 'outdated' : note.content;
     this.blank = found === 'outdated' && !isOnlyHost && areBlank(disks);
     this.current = { ...note, content: this.blank ? 'empty' : found };
@@ -159,7 +179,7 @@ export class DiskNoteFile implements DiskNotes {
     const journal = whole && same && firstDisk !== undefined ? readJournal(firstDisk) : null;
     this.crashRecord = new CrashRecordFile(directory, disks, writes);
     if (whole && same && crashedRun !== undefined && names.join() === this.names.join())
-      this.crashRecord.recover(crashedRun, ranUntilMs, journal ?? [], hasOrphan);
+      this.crashRecord.recover(crashedRun, { untilMs, orphan }, journal ?? []);
     if (journal !== null) this.replayJournal(names, journal);
     removeJournal(disks);
     this.sealed = whole && journal === null ? history : null;
@@ -170,7 +190,7 @@ export class DiskNoteFile implements DiskNotes {
       growImage(disk);
     }
     this.identity.open();
-    this.crashRecord.begin(this.identity.run, hasOrphan, warn);
+    this.crashRecord.begin(this.identity.run, orphan !== undefined, warn);
   }
 
   seal(history: DiskHistory): Promise<void> {
@@ -179,6 +199,11 @@ export class DiskNoteFile implements DiskNotes {
 
   get note(): DiskNote {
     return this.current;
+  }
+
+  isEditedSince(files: readonly FileState[]): boolean {
+    const writes = { untilMs: Infinity, orphan: { files, isOnlyWriter: true } };
+    return this.disks.some((disk) => existsSync(disk.path) && isEdited(disk, writes));
   }
 
   async write(note: DiskNote): Promise<void> {

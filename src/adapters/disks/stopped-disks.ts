@@ -24,6 +24,6 @@ export function examineStopped(directory: string, disks: readonly DiskPlace[]): 
     return { content: disks.every(({ path }) => beginsEmpty(path)) ? 'empty' : 'whole', history: null };
   if (note.content !== 'whole') return { content: note.content, history: null };
   if (readJournal(first) !== null) return { content: 'partial', history: null };
-  const { same, history } = new DiskIdentity(directory, disks).examine(note, Infinity);
-  return { content: same ? 'whole' : 'outdated', history };
+  const { change, history } = new DiskIdentity(directory, disks).examine(note, { untilMs: Infinity });
+  return { content: change === null ? 'whole' : 'outdated', history };
 }

@@ -32,7 +32,7 @@ export class GuestAgent {
   /** A status that was requested before this thaw is out of date. */
   private thawId = 0;
   private unfinished = '';
-  private hasAnswered = false;
+  private answeredAt = -Infinity;
   private frozenUntil = 0;
   private shutDownAt = 0;
 
@@ -40,6 +40,15 @@ export class GuestAgent {
   constructor(socket: Duplex, onAnswer: () => void) {
     this.socket = socket;
     this.onAnswer = onAnswer;
+  }
+
+  /** It has not started, or has stopped answering the polls. */
+  get isMissing(): boolean {
+    return this.waiting === null && monotonicMs() >= this.answeredAt + bounds.agentFirstAnswerMs;
+  }
+
+  private get hasAnswered(): boolean {
+    return this.answeredAt > -Infinity;
   }
 
   receive(chunk: Buffer): void {
@@ -89,7 +98,7 @@ export class GuestAgent {
     if (reply.id === this.waiting?.id)
       this.waiting?.end(reply.error === undefined ? null : oneLine(reply.error.desc));
     if (reply.error !== undefined) return;
-    this.hasAnswered = true;
+    this.answeredAt = monotonicMs();
     this.onAnswer();
     if (reply.return !== 'frozen' || !this.mayThaw || monotonicMs() < this.frozenUntil) return;
     if (reply.id !== undefined && reply.id < this.thawId) return;

@@ -5,7 +5,6 @@
 import { existsSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
-import { FalconError } from '../../lib/errors.js';
 import { sleep } from '../../lib/time.js';
 import type { QmpClient } from './qmp.js';
 
@@ -14,12 +13,15 @@ export interface Handover {
   readonly socket: string;
 }
 
-/** Returns when a guest has arrived and may run. Errors: GUEST_WRONG_STATE if none will, QMP_FAILED if QEMU has ended. */
-export async function awaitArrival({ file }: Handover, qmp: QmpClient, runs: () => boolean): Promise<void> {
+/** Resolves when the handover has ended, to whether a guest has arrived. Errors: QMP_FAILED if QEMU has ended. */
+export async function awaitArrival(
+  { file }: Handover,
+  qmp: QmpClient,
+  runs: () => boolean,
+): Promise<boolean> {
   while (runs() && existsSync(file)) await sleep(bounds.handoverLookMs);
   const { status } = (await qmp.execute('query-status')) as { readonly status: string };
-  if (status !== 'paused')
-    throw new FalconError('GUEST_WRONG_STATE', 'the handover has ended without a guest');
+  return status === 'paused';
 }
 
 /** For the MACs and VLANs that Falcon has not seen yet. These are QEMU's own times after a migration. */

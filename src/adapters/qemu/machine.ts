@@ -6,6 +6,7 @@ import { basename, join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { withoutReadAhead } from '../../lib/processes.js';
 import { SideJob } from '../../lib/side-job.js';
+import type { FileState } from '../../ports/disk-notes.js';
 import type { GuestMark } from '../../ports/guest.js';
 import { loadNative } from '../addon/native.js';
 import { CoreDump, openCore } from './core-dump.js';
@@ -13,7 +14,7 @@ import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { keepLog } from './guest-log.js';
 import { recordIntents } from './intent-files.js';
-import { writeNote } from './orphan.js';
+import { forgetPausedFiles, readPausedFiles, writeNote } from './orphan.js';
 import type { GuestNote, KeptFds, Orphan } from './orphan.js';
 import { QemuConsole } from './qemu-console.js';
 import { isLimited } from './qemu-devices.js';
@@ -52,7 +53,7 @@ export class Machine {
   private readonly fds: KeptFds;
   private current: GuestNote;
   /** A migration may move the guest elsewhere. */
-  private mayMigrate = false;
+  mayMigrate: boolean;
 
   /** Errors: those of the file system, VM_LINK, GUEST_MEMORY, QEMU_FAILED. */
   static start(options: QemuOptions, ramPath: string, more: readonly string[], to: MachineListener): Machine {
@@ -104,7 +105,9 @@ export class Machine {
     this.ramPath = parts.ramPath;
     this.outlivesDaemon = parts.isAdopted;
     this.fds = fds;
-    this.current = parts.note;
+    const { migratingMark, ...note } = parts.note;
+    this.mayMigrate = migratingMark !== undefined;
+    this.current = { ...note, mark: migratingMark ?? note.mark };
     this.core = new CoreDump(options.directory);
     this.dirty = new SharedFile(fds.dirty);
     this.state = new SharedFile(fds.state);
@@ -147,7 +150,16 @@ export class Machine {
   /** For the next daemon. */
   record(change: Partial<Pick<GuestNote, 'diskBytes'> & { mark: GuestMark | null }>): void {
     this.current = { ...this.current, ...change };
-    writeNote(this.fds.note, this.mayMigrate ? { ...this.current, mark: null } : this.current);
+    const { current, mayMigrate } = this;
+    writeNote(this.fds.note, mayMigrate ? { ...current, mark: null, migratingMark: current.mark } : current);
+  }
+
+  get pausedFiles(): FileState[] | null {
+    return readPausedFiles(this.fds.note);
+  }
+
+  forgetPausedFiles(): void {
+    forgetPausedFiles(this.fds.note);
   }
 
   async allowMigration(enable: boolean): Promise<void> {

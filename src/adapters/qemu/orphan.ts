@@ -4,13 +4,16 @@
  * QEMU holds the daemon's ends of its channels, its memory, its taps and a note in a memfd. So all of them last exactly as long
  * as the guest does. The order of the descriptors and the note are shared with later releases.
  */
-import { closeSync, readSync, writeSync } from 'node:fs';
+import { closeSync, fstatSync, ftruncateSync, readSync, writeSync } from 'node:fs';
+import { connect } from 'node:net';
 
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
-import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
+import { findQemu } from '../../lib/guest-processes.js';
+import { waitUntil } from '../../lib/time.js';
+import type { FileState } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
 
 /** In their order. The taps follow, and then a new socket for each. */
@@ -19,6 +22,8 @@ export const keptNames = [
   ...['monitor', 'console', 'ready', 'log'],
 ] as const;
 export type KeptFds = Readonly<Record<(typeof keptNames)[number], number>>;
+
+const markSchema = z.object({ view: z.int(), bootOp: z.int(), pressed: z.literal(true).optional() });
 
 const noteSchema = z.object({
   format: z.literal(1),
@@ -29,7 +34,9 @@ const noteSchema = z.object({
   /** Indexes of the disks whose places are larger. */
   limited: z.array(z.int()),
   qemuVersion: z.string().nullable(),
-  mark: z.object({ view: z.int(), bootOp: z.int() }).nullable(),
+  mark: markSchema.nullable(),
+  /** The mark, while a migration may move the guest elsewhere. 0.3.0 would resume a guest with `mark`. */
+  migratingMark: markSchema.nullable().optional(),
 });
 export type GuestNote = z.infer<typeof noteSchema>;
 
@@ -45,6 +52,25 @@ function readNote(fd: number): GuestNote {
   return noteSchema.parse(JSON.parse(bytes.toString('utf8', 0, readSync(fd, bytes, 0, noteBytes, 0))));
 }
 
+/** What QEMU has appended to the note when it paused without a daemon; null: nothing, or it has run since. */
+export function readPausedFiles(fd: number): FileState[] | null {
+  const bytes = Buffer.alloc(
+    Math.min(Math.max(fstatSync(fd).size - noteBytes, 0), bounds.orphanFilesMaxBytes),
+  );
+  const text = bytes.toString('latin1', 0, readSync(fd, bytes, 0, bytes.length, noteBytes));
+  const files = [...text.matchAll(/^(\d{1,20}) (\d{1,20}) (\d{1,30})\n/gm)].map(([, inode, size, time]) => ({
+    inode: BigInt(inode!),
+    bytes: BigInt(size!),
+    modifiedNs: BigInt(time!),
+  }));
+  return files.length === 0 ? null : files;
+}
+
+/** Before the daemon changes an image under the paused guest. */
+export function forgetPausedFiles(fd: number): void {
+  ftruncateSync(fd, noteBytes);
+}
+
 /** A QEMU without a daemon. All descriptors belong to whoever has this. */
 export interface Orphan {
   readonly pid: number;
@@ -55,23 +81,51 @@ export interface Orphan {
 }
 
 export interface OrphanPlace {
-  readonly node: string;
   readonly vmSocket: string;
   readonly orphanSocket: string;
 }
 
-/** null: there is none. One that is of no use has been ended then. Errors: STOP_FAILED. */
-export async function takeOrphan(place: OrphanPlace, warn: (text: string) => void): Promise<Orphan | null> {
-  let received: number[] | null = null;
+/** A QEMU that runs, and has not handed its descriptors over. */
+export interface SilentQemu {
+  readonly why: string;
+}
+
+/** null: there is no QEMU. It never ends one. */
+export async function takeOrphan(place: OrphanPlace, limitMs: number): Promise<Orphan | SilentQemu | null> {
+  const isGone = (): boolean => findQemu(place.vmSocket).length === 0;
+  if (isGone()) return null;
+  let received: number[] = [];
   try {
-    received = loadNative().receiveDescriptors(place.orphanSocket, bounds.orphanAnswerMs);
-    if (received !== null) return orphanOf(received, place.vmSocket);
+    received = await receiveDescriptors(place.orphanSocket, limitMs);
+    return orphanOf(received, place.vmSocket);
   } catch (error) {
-    for (const fd of received ?? []) closeSync(fd);
-    warn(`QEMU_LOST: the last daemon's guest cannot be adopted, and is ended: ${messageOf(error)}`);
+    for (const fd of received) closeSync(fd);
+    // A QEMU that cannot outlive its daemon is exiting.
+    const hasExited = await waitUntil(isGone, { timeoutMs: limitMs, everyMs: bounds.orphanLookMs });
+    return hasExited ? null : { why: `its QEMU hands nothing over: ${messageOf(error)}` };
   }
-  await endGuestProcesses(place.vmSocket, place.node);
-  return null;
+}
+
+/** New sockets for the rings, since QEMU uses each only for one attempt to attach. Errors: VM_LINK. */
+export async function renewLinks(orphanSocket: string, cards: number): Promise<number[]> {
+  const received = await receiveDescriptors(orphanSocket, bounds.orphanAnswerMs);
+  for (const fd of received.slice(0, -cards)) closeSync(fd);
+  return received.slice(-cards);
+}
+
+/** Only the native call receives descriptors, and it blocks. So it is made once QEMU is known to respond. */
+async function receiveDescriptors(path: string, limitMs: number): Promise<number[]> {
+  const socket = connect(path);
+  try {
+    await new Promise((resolve, reject) => {
+      socket.once('data', resolve).once('error', reject);
+      socket.once('close', () => reject(new Error('it has closed its socket')));
+      socket.setTimeout(limitMs, () => reject(new Error('it does not respond')));
+    });
+  } finally {
+    socket.destroy();
+  }
+  return loadNative().receiveDescriptors(path, limitMs) ?? [];
 }
 
 function orphanOf(received: readonly number[], vmSocket: string): Orphan {

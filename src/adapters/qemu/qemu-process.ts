@@ -40,10 +40,9 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly tapFds: readonly number[];
   /** Virtio NICs offer checksum and TCP segmentation offloads. */
   readonly offloads?: boolean;
-  /** A guest that is not asked counts as started so long after its start. */
+  /** A guest that is not asked counts as ready so long after its start. */
   readonly readyAfterMs: number;
   readonly vmSocket: string;
-  readonly readyTimeoutMs: number;
   /** The logs of QEMU and of the guest's console go here. */
   readonly directory: string;
   /** On a memory file system: the guest's memory is a file here, whose name begins with `ramName`. */
@@ -88,6 +87,7 @@ export interface QemuProcess {
   readonly pid: number | null;
   /** Resolves to why it has ended, which begins with a code. */
   readonly ended: Promise<string>;
+  hasLostTpm(): boolean;
   kill(name: NodeJS.Signals): void;
 }
 
@@ -164,25 +164,24 @@ function spawnWith(
       // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
       detached: true,
     });
-    if (swtpm !== null) endTogether(child, swtpm);
+    if (swtpm !== null) endWith(child, swtpm);
     const ended = new Promise<string>((resolve) => {
       child.once('error', (error) => resolve(`QEMU_FAILED ${messageOf(error)}`));
       child.once('exit', (code, by) => resolve(`QEMU_LOST it ended with ${code ?? by ?? 'nothing'}`));
     });
-    return { pid: child.pid ?? null, ended, kill: (name) => void child.kill(name) };
+    const hasLostTpm = (): boolean => swtpm !== null && (swtpm.exitCode ?? swtpm.signalCode) !== null;
+    return { pid: child.pid ?? null, ended, hasLostTpm, kill: (name) => void child.kill(name) };
   } catch (error) {
     swtpm?.kill('SIGKILL');
     throw error;
   }
 }
 
-/** A guest whose TPM is gone can be neither saved nor loaded, so it must not count as a replica. */
-function endTogether(qemu: ChildProcess, swtpm: ChildProcess): void {
+function endWith(qemu: ChildProcess, swtpm: ChildProcess): void {
   controlOf(swtpm).destroy();
-  for (const event of ['exit', 'error']) {
-    swtpm.once(event, () => qemu.kill('SIGTERM'));
-    qemu.once(event, () => swtpm.kill('SIGKILL'));
-  }
+  // QEMU fails at its start if there is no swtpm.
+  swtpm.once('error', () => undefined);
+  for (const event of ['exit', 'error']) qemu.once(event, () => swtpm.kill('SIGKILL'));
 }
 
 function controlOf(swtpm: ChildProcess): Duplex {
@@ -191,7 +190,7 @@ function controlOf(swtpm: ChildProcess): Duplex {
   return stream;
 }
 
-/** QEMU and its swtpm end together, as children do. */
+/** swtpm ends with QEMU, as its child would. */
 export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): QemuProcess {
   const swtpms = findSwtpm(vmSocket);
   let resolve: (why: string) => void = () => undefined;
@@ -199,13 +198,14 @@ export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): Qemu
   let timer: NodeJS.Timeout | undefined;
   let everyMs: number = bounds.orphanLookMs;
   let isOver = false;
+  let hasLostTpm = false;
   const look = (): void => {
     isOver = hasEnded(pid);
     if (isOver) {
       for (const swtpm of findSwtpm(vmSocket).filter((one) => swtpms.includes(one))) signal(swtpm, 'SIGKILL');
       return resolve('QEMU_LOST it has ended');
     }
-    if (disks.some(isTpm) && swtpms.every(hasEnded)) signal(pid, 'SIGTERM');
+    hasLostTpm = disks.some(isTpm) && swtpms.every(hasEnded);
     timer = setTimeout(look, everyMs);
   };
   const kill = (name: NodeJS.Signals): void => {
@@ -216,5 +216,5 @@ export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): Qemu
     look();
   };
   look();
-  return { pid, ended, kill };
+  return { pid, ended, kill, hasLostTpm: () => hasLostTpm };
 }

@@ -12,7 +12,7 @@ import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
 import { Serial } from '../../lib/serial.js';
 import { sleep } from '../../lib/time.js';
-import type { GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
+import type { AdoptionOutcome, GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
 import { growImage, sizeOf } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
 import type { GuestChannel } from './guest-channel.js';
@@ -31,6 +31,7 @@ import { qemuVersionOf } from './qemu-version.js';
 import { isUnknownCommand } from './qmp.js';
 import { adoptRamFile, holdRamFile, renewRamFile, reserveRamFile, restoreRamName } from './ram-file.js';
 import type { RamFileOptions } from './ram-file.js';
+import { Reattachment } from './reattach.js';
 import { handlingOf } from './run-states.js';
 
 export type { QemuOptions };
@@ -64,7 +65,10 @@ export class QemuGuest implements GuestRunner {
   readonly survival: GuestSurvival & { orphan: GuestSurvival['orphan'] } = {
     orphan: null,
     mark: (mark) => this.run?.machine.record({ mark }),
+    watch: (onExit) =>
+      void Object.assign(this.running, { callbacks: { ...nobody, onExit }, announced: true }),
     adopt: (callbacks) => this.serial.run(() => this.adopt(callbacks)),
+    pausedFiles: () => this.run?.machine.pausedFiles ?? null,
   };
   private readonly options: QemuOptions;
   private readonly memories: GuestMemories;
@@ -72,8 +76,8 @@ export class QemuGuest implements GuestRunner {
   private run: Run | null = null;
   /** The start before. */
   private readonly serial = new Serial();
-  /** The orphan's new sockets, until it is adopted or ended. */
-  private links: readonly number[] = [];
+  /** For an orphan, until it is adopted or ended. */
+  private reattachment: Reattachment | null = null;
   private leavesGuest = false;
   /** A session has made the guest stand still, or it is an orphan. */
   private held = false;
@@ -110,6 +114,10 @@ export class QemuGuest implements GuestRunner {
 
   get pid(): number | null {
     return this.run?.machine.process.pid ?? null;
+  }
+
+  get hasLostTpm(): boolean {
+    return this.run?.machine.process.hasLostTpm() ?? false;
   }
 
   get console(): QemuConsole | null {
@@ -150,6 +158,7 @@ export class QemuGuest implements GuestRunner {
     const places = this.places.map((place) => (place.name === name ? { ...place, bytes } : place));
     const grown = places.find((place) => place.name === name);
     if (grown === undefined) throw new FalconError('DISK_FAILED', `there is no ${name}`);
+    this.run?.machine.forgetPausedFiles();
     growImage(grown);
     if (this.run !== null) await this.execute('block_resize', { 'node-name': name, size: bytes });
     this.places = places;
@@ -176,17 +185,11 @@ export class QemuGuest implements GuestRunner {
         await this.dirtyStart();
         await this.execute('cont');
       }
-      const { ready, readyTimeoutMs } = this.options;
-      if (ready === 'started' || ready === 'port') {
-        await run.machine.qmp.execute('query-status');
-        run.readyTimer = setTimeout(() => callbacks.onReady(), this.options.readyAfterMs);
-        return;
-      }
-      // After a loss of power the guest may have to look through its disks first, however long that takes.
-      if (this.disks.length > 0) return;
-      run.readyTimer = setTimeout(() => {
-        callbacks.onExit(`GUEST_NOT_READY within ${readyTimeoutMs} ms`);
-      }, readyTimeoutMs);
+      await run.machine.qmp.execute('query-status');
+      callbacks.onRunning?.();
+      const { ready, readyAfterMs } = this.options;
+      if (ready === 'started' || ready === 'port')
+        run.readyTimer = setTimeout(callbacks.onReady, readyAfterMs);
     });
   }
 
@@ -198,16 +201,31 @@ export class QemuGuest implements GuestRunner {
     run.announced = true;
     const runs = (): boolean => this.run === run;
     const resume = async (): Promise<void> => {
-      await awaitArrival(handover, qmp, runs);
-      if (logDirty && runs()) await this.dirtyStart();
+      if (!(await awaitArrival(handover, qmp, runs)))
+        return callbacks.onExit(`QEMU_FAILED the handover has ended without a guest; see ${this.logPath}`);
+      // This is now the only instance of the guest.
+      if (logDirty) await this.untilDone(run, () => this.dirtyStart());
       // Before input is admitted, so what the tap has queued for the domain is dropped.
-      await qmp.execute('cont');
+      await this.untilDone(run, () => qmp.execute('cont'));
       callbacks.onReady();
       await announceArrival(qmp);
     };
     resume().catch((error: unknown) => {
-      if (runs()) callbacks.onExit(`QEMU_FAILED ${messageOf(error)}; see ${this.logPath}`);
+      if (runs()) this.options.warn(`after the guest's arrival: ${messageOf(error)}`);
     });
+  }
+
+  /** Repeats a step until it succeeds. Errors: the last one, once that QEMU has ended. */
+  private async untilDone(run: Run, step: () => Promise<unknown>): Promise<void> {
+    for (;;) {
+      try {
+        return void (await step());
+      } catch (error) {
+        if (this.run !== run) throw error;
+        this.options.warn(`the guest stays paused, and this is retried: ${messageOf(error)}`);
+        await sleep(bounds.diskRetryMs);
+      }
+    }
   }
 
   async allowMigration(enable: boolean): Promise<void> {
@@ -319,24 +337,18 @@ export class QemuGuest implements GuestRunner {
     const { note, fds } = orphan;
     const ramPath = adoptRamFile(this.ramOptions, note.ramName, fds.ram);
     if (ramPath === null) closeSync(fds.ram);
-    this.links = orphan.links;
     this.held = true;
-    this.watch(Machine.adopt(this.options, orphan, ramPath ?? '', this.listener), nobody).isBase =
-      ramPath !== null;
-    const fits = ramPath !== null && note.identity === this.options.survival?.identity;
-    this.survival.orphan = { mark: fits ? note.mark : null };
+    const machine = Machine.adopt(this.options, orphan, ramPath ?? '', this.listener);
+    this.watch(machine, nobody).isBase = ramPath !== null;
+    this.reattachment = new Reattachment(machine, orphan, this.options);
+    this.survival.orphan = { mark: machine.note.mark };
   }
 
-  private async adopt(callbacks: GuestCallbacks): Promise<void> {
+  private async adopt(callbacks: GuestCallbacks): Promise<AdoptionOutcome> {
     const run = this.running;
     const { machine } = run;
-    this.survival.orphan = null;
-    callbacks.onEmpty(this.links);
-    this.closeLinks();
-    await this.execute('falcon-reattach');
-    const { status, frozen } = (await this.execute('query-falcon')) as { status?: unknown; frozen?: unknown };
-    if (frozen === true || !handlingOf({ status }).isPaused)
-      throw new FalconError('QEMU_FAILED', `it is ${String(status)}`);
+    const outcome = await this.reattachment!.attempt(callbacks);
+    if (outcome.type !== 'attached') return outcome;
     // What the last daemon had set for its sessions. The dirty log may be off already.
     await Promise.all([
       this.throttle(0),
@@ -346,13 +358,9 @@ export class QemuGuest implements GuestRunner {
     for (const [at, { name, bytes }] of this.places.entries())
       if (bytes !== machine.note.diskBytes[at]) await this.growDisk(name, bytes);
     this.findVariables();
+    this.survival.orphan = this.reattachment = null;
     run.callbacks = callbacks;
-    run.announced = true;
-  }
-
-  private closeLinks(): void {
-    for (const fd of this.links) closeSync(fd);
-    this.links = [];
+    return outcome;
   }
 
   /** The daemon is about to end, and another may follow. From now on `stop` leaves a QEMU that can wait for that. */
@@ -399,7 +407,8 @@ export class QemuGuest implements GuestRunner {
   private release({ machine, readyTimer, isBase }: Run): void {
     if (readyTimer !== null) clearTimeout(readyTimer);
     this.survival.orphan = null;
-    this.closeLinks();
+    this.reattachment?.close();
+    this.reattachment = null;
     machine.close();
     if (machine.ramPath !== '') this.memories.release(machine.ramPath, isBase);
   }

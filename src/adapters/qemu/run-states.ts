@@ -10,6 +10,8 @@ export interface Handling {
   readonly action: 'none' | 'event' | 'wake' | 'lose';
   /** The guest stands still, and `cont` resumes it. In any other state a resync's pause fails, and is retried. */
   readonly isPaused: boolean;
+  /** The guest has ended, and only a boot leaves this state. */
+  readonly isFinal?: true;
 }
 
 /** Caused through QEMU's second monitor, by a debugger or by `falcon unprotect`. */
@@ -22,12 +24,12 @@ export const runStates = {
   // incoming.ts waits for the guest.
   inmigrate: { action: 'none', isPaused: false },
   'io-error': { action: 'event', isPaused: true },
-  shutdown: { action: 'event', isPaused: false },
-  'guest-panicked': { action: 'event', isPaused: false },
-  watchdog: { action: 'event', isPaused: false },
+  shutdown: { action: 'event', isPaused: false, isFinal: true },
+  'guest-panicked': { action: 'event', isPaused: false, isFinal: true },
+  watchdog: { action: 'event', isPaused: false, isFinal: true },
   // Our QEMU wakes a guest as it suspends. One may still arrive suspended, or run in an older build.
   suspended: { action: 'wake', isPaused: false },
-  'internal-error': { action: 'lose', isPaused: false },
+  'internal-error': { action: 'lose', isPaused: false, isFinal: true },
   'finish-migrate': external,
   postmigrate: external,
   debug: external,

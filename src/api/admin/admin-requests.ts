@@ -350,7 +350,12 @@ export const adminRequests = {
   },
   discard: {
     description: "Discard this replica's frozen guest, so that it is resynced.",
-    params: none,
+    params: z.object({
+      force: z
+        .boolean()
+        .optional()
+        .describe('Also discard a paused guest that cannot be adopted or resumed.'),
+    }),
     result: done,
   },
   report: {

@@ -6,6 +6,11 @@ import type { PeerStatus, ReplicaStatus } from './status.js';
 export { isRunning } from '../../guest/verdict.js';
 export { verdictProtocol } from '../../wire/engine-mail.js';
 
+/** Whether the replica has a consistent guest, which may still be booting. */
+export function hasRunningGuest({ guest }: Pick<ReplicaStatus, 'guest'>): boolean {
+  return guest.state === 'ready' || guest.starting === true;
+}
+
 /**
  * The verdict that a primary publishes. A status without one (protocol 10 or older, or a backup whose primary cannot be
  * asked) yields an estimate from its peer list.
@@ -37,7 +42,7 @@ function estimate(status: ReplicaStatus): Verdict<string> {
     standing: peerStanding(status, peer),
     votes: isHeard(peer) && peer.state === 'up',
   }));
-  const own = serving || status.guest.state === 'ready' ? 'in-sync' : 'no-guest';
+  const own = serving || hasRunningGuest(status) ? 'in-sync' : 'no-guest';
   const members = peers.toSpliced(status.index, 0, {
     node: status.node,
     standing: own,

@@ -389,6 +389,10 @@ export interface ReplicaStatus {
     readonly passive?: true;
     /** It has served, and this replica knows of no guest that has since. Absent: it has not. */
     readonly newest?: true;
+    /** It runs, and has not finished its boot as `vm.ready` defines that. Absent: it has. */
+    readonly starting?: true;
+    /** Why the guest that outlived the previous daemon cannot be adopted yet. Absent: there is no obstacle. */
+    readonly waitsFor?: string;
     /** It stands for good, and is kept to be examined; null: it is not. */
     readonly frozen: { readonly reason: string; readonly at: string } | null;
   };

@@ -103,7 +103,7 @@ const qemuVmSchema = z.strictObject({
     .enum(readinesses)
     .default('service')
     .describe(
-      'When the VM counts as started. `service`: when it writes `ready` to its port `falcon.ready`. `agent`: when its guest agent responds. `port`: at once, while `falcon up` waits until `vm.port` accepts a connection. `started`: after `readyAfterMs`.',
+      'What `falcon up` and the service guard wait for after a boot. The network and protection wait for nothing. `service`: when it writes `ready` to its port `falcon.ready`. `agent`: when its guest agent responds. `port`: at once, while `falcon up` waits until `vm.port` accepts a connection. `started`: after `readyAfterMs`.',
     ),
   readyAfterMs: milliseconds(0, hour)
     .default(0)
@@ -211,12 +211,12 @@ const qemuVmSchema = z.strictObject({
   readyTimeoutMs: milliseconds(second, hour)
     .default(120 * second)
     .describe(
-      'How long the guest may take to become ready. A guest with disks keeps booting after that, and only `falcon up` stops waiting; with `--foreground` it also stops the guest.',
+      'How long `falcon up` waits for the guest to become ready. The guest keeps running after that; with `--foreground` the command stops it.',
     ),
   quorumReadyWaitMs: milliseconds(0, hour)
     .default(15 * second)
     .describe(
-      'After a boot, how long `falcon up` waits for the remaining guests once a majority is ready. With `firstBoot: each`, input waits too.',
+      'After a boot, how long `falcon up` waits for the remaining guests once a majority runs. With `firstBoot: each`, input waits for their QEMUs to start.',
     ),
 });
 

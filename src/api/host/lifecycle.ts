@@ -7,14 +7,16 @@ import { spawn } from 'node:child_process';
 import { existsSync, lstatSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { EndReason } from '../../guest/disruptions.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
-import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
+import { findQemu } from '../../lib/guest-processes.js';
 import { listed } from '../../lib/names.js';
 import { whyNotPrivate } from '../../lib/private.js';
 import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../../lib/processes.js';
 import { falconCommand } from '../../lib/shell.js';
 import { waitUntil } from '../../lib/time.js';
+import { endOrphan } from './end-orphan.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from '../admin/client.js';
 import { nodePaths, openLastGood, shmDirectory } from '../directory/cluster.js';
@@ -23,7 +25,12 @@ import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { isRecord } from '../schema.js';
 import { boundsOf, timeoutOf } from '../config/timeouts.js';
 
+export type { EndReason };
 export type Say = (line: string) => void;
+
+export const stopOrder: EndReason = { cause: 'order', order: 'stop' };
+/** For the leftovers of a replica that has no QEMU. It ends no guest that has appeared since. */
+export const noGuest: EndReason = { cause: 'no-state', detail: 'there was no QEMU' };
 
 /** The arguments by which the daemon of a node is started, and recognised. */
 function daemonArguments(directory: string, node: string): readonly string[] {
@@ -83,9 +90,10 @@ function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
 export async function stopDaemons(
   place: ClusterPlace,
   nodes: readonly NodeConfig[],
+  reason: EndReason,
   say: Say,
 ): Promise<void> {
-  const results = await Promise.allSettled(nodes.map((node) => stopDaemon(place, node.name, say)));
+  const results = await Promise.allSettled(nodes.map((node) => stopDaemon(place, node.name, reason, say)));
   const failed = results.find((result) => result.status === 'rejected');
   if (failed !== undefined) throw asFalconError(failed.reason);
   if (nodes.length === place.config.nodes.length) {
@@ -113,7 +121,7 @@ export async function stopKeepingGuests(
   const kept = nodes.filter(({ name }) => hasGuest(place, name));
   for (const { name } of kept) removeDaemonFiles(nodePaths(directory, name));
   const rest = nodes.filter((node) => !kept.includes(node));
-  await stopDaemons(place, rest, say);
+  await stopDaemons(place, rest, noGuest, say);
 }
 
 /** The arguments of `falcon-host` by which the process that restores a node's taps is started, and recognised. */
@@ -142,7 +150,12 @@ export function removeShared(cluster: string, say: Say): void {
   }
 }
 
-async function stopDaemon({ directory, config }: ClusterPlace, node: string, say: Say): Promise<void> {
+async function stopDaemon(
+  { directory, config }: ClusterPlace,
+  node: string,
+  reason: EndReason,
+  say: Say,
+): Promise<void> {
   const paths = nodePaths(directory, node);
   const pid = findDaemon(directory, node);
   let waitMs = timeoutOf(config, 'daemonStopMs');
@@ -163,7 +176,7 @@ async function stopDaemon({ directory, config }: ClusterPlace, node: string, say
     await endProcess(directory, node, pid, waitMs, say);
   }
   for (const watch of findTapWatch(directory, node)) signal(watch, 'SIGTERM');
-  await endGuestProcesses(paths.vmSocket, node);
+  await endOrphan(directory, node, reason);
   removeDaemonFiles(paths);
   for (const path of [paths.qmpSocket, paths.vncSocket, paths.orphanSocket]) rmSync(path, { force: true });
 }
@@ -237,7 +250,7 @@ export async function runHostScript(
 export async function stopCluster(root: string, place: ClusterPlace, say: Say): Promise<void> {
   refuseElsewhere(place);
   try {
-    await stopDaemons(place, place.config.nodes, say);
+    await stopDaemons(place, place.config.nodes, stopOrder, say);
   } finally {
     if (usesNamespaces(place.config)) await runHostScript(root, 'down', place.directory);
   }

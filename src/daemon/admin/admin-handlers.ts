@@ -68,7 +68,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
       return {};
     },
     dump: (params) => dumpGuest(engine, guest, params),
-    discard: () => discardGuest(engine, now()),
+    discard: (params) => discardGuest(engine, params, now()),
     config: () => running.current,
     'reload-peers': async () => {
       const { config, secret } = loadCluster(cluster.directory);
@@ -77,7 +77,10 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
       return {};
     },
     secret: () => ({ digest: secretDigest(cluster.secret) }),
-    depart: ({ reason }) => parts.departure.ask(reason),
+    depart: async ({ reason }) => {
+      const { ready, text } = await parts.departure.ask(reason);
+      return { ready, text: names.in(text) };
+    },
     'change-safety': (params) => changeSafety(running, engine, params),
     member: (params) => replaceMember({ running, node, engine, speaks }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),

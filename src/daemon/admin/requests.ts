@@ -209,10 +209,12 @@ export async function dumpGuest(
 }
 
 /** Errors: GUEST_WRONG_STATE. */
-export function discardGuest(engine: ReplicaEngine, now: number): object {
-  demandFrozen(engine);
-  engine.vm.guest.send({ type: 'discard' });
-  engine.vm.guard.repaired(now);
+export function discardGuest(engine: ReplicaEngine, { force }: AdminParams<'discard'>, now: number): object {
+  const { guest } = engine.vm;
+  const isPaused = force === true && (guest.state.phase === 'adopted' || guest.has('resume-failed'));
+  if (!isPaused) demandFrozen(engine);
+  guest.end({ cause: 'order', order: 'discard' });
+  if (!isPaused) engine.vm.guard.repaired(now);
   return {};
 }
 

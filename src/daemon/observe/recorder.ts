@@ -1,8 +1,10 @@
 /** Journals what this replica does: its start and stop, elections, resyncs and operators' requests. */
+import { disruptionEvent } from '../../api/admin/events.js';
 import type { EventRecord, ReplicaEvent } from '../../api/admin/events.js';
 import type { Cause } from '../../backups/types.js';
 import type { Activity, ElectionCause } from '../../engine/activity.js';
 import type { FailoverTimes } from '../../engine/members/failover-clock.js';
+import type { DisruptionRecord } from '../../guest/disruptions.js';
 import { bounds } from '../../lib/bounds.js';
 import type { FalconError } from '../../lib/errors.js';
 import { version } from '../../lib/formats.js';
@@ -43,6 +45,14 @@ const resyncCauses: Readonly<Record<Cause, string>> = {
   mended: 'a full resync was requested',
 };
 
+/** Resyncs can repeat these without end. */
+const repeatedCauses: readonly DisruptionRecord['cause'][] = [
+  'resync',
+  'no-state',
+  'staging-failed',
+  'serves-alone',
+];
+
 export class Recorder {
   private readonly ports: RecorderPorts;
   /** Resyncs that can repeat without end, by target and kind. */
@@ -53,9 +63,9 @@ export class Recorder {
     this.ports = ports;
   }
 
-  record({ source, event, detail, reason, failed = false, durationMs, at = new Date() }: Entry): void {
+  record({ source, event, detail, reason, failed = false, durationMs, at = new Date() }: Entry): EventRecord {
     const { ports } = this;
-    ports.write({
+    const record: EventRecord = {
       at: at.toISOString(),
       node: ports.node,
       view: ports.view(),
@@ -67,10 +77,12 @@ export class Recorder {
       reason: reason.slice(0, bounds.logLineMaxChars),
       afterMs: 0,
       ...(durationMs !== undefined && { durationMs: Math.round(durationMs) }),
-    });
+    };
+    ports.write(record);
+    return record;
   }
 
-  /** `previous`: the journal's last event. */
+  /** `previous`: the journal's last start or stop. */
   started(previous: EventRecord | undefined): void {
     const crashed = previous?.decision !== 'stop' ? '; no stop of its last run is recorded' : '';
     const reason = `version ${version}${previous === undefined ? '' : crashed}`;
@@ -86,6 +98,7 @@ export class Recorder {
   observe(activity: Activity): void {
     const { node, names } = this.ports;
     if (activity.type === 'session') return this.session(activity.record);
+    if (activity.type === 'disruption') return this.disruption(activity.record);
     if (activity.type === 'elected') {
       this.lastElection = causeText(activity.cause, names);
       const detail = `${node} is primary of view ${this.ports.view()}`;
@@ -105,6 +118,23 @@ export class Recorder {
     return { ...event, reason: `${event.reason} (${this.lastElection})`, durationMs };
   }
 
+  private disruption(record: DisruptionRecord): void {
+    const { ports } = this;
+    const { act, cause, allowed } = record;
+    // These have their own events, which run `guard.notify`.
+    if (allowed && (act === 'boot' || act === 'freeze')) return;
+    const repeats = !allowed || repeatedCauses.includes(cause);
+    const omitted = repeats ? this.admit(`${act} ${cause} ${allowed}`) : 0;
+    if (omitted === null) return;
+    const event = disruptionEvent(record, ports.node);
+    const reason = `${new MemberNames(ports.names).in(event.reason)}${moreText(omitted)}`;
+    ports.write({
+      ...{ at: new Date().toISOString(), node: ports.node, view: ports.view(), scope: 'service', afterMs: 0 },
+      ...event,
+      reason: reason.slice(0, bounds.logLineMaxChars),
+    });
+  }
+
   private session(record: TransferRecord): void {
     const { peer, cause, reason, ok, why, based, continues, durationMs } = record;
     const whole = reason === 'fill' || reason === 'mended';
@@ -115,12 +145,11 @@ export class Recorder {
     if (omitted === null) return;
     const what = `${reason === 'fill' ? 'initial sync' : 'resync'} of ${this.ports.names[peer]}`;
     const cost = `${formatBytes(record.bytes)}, pause ${Math.round(record.pauseMs)} ms`;
-    const more = omitted === 0 ? '' : ` (and ${omitted} more since the last such event)`;
     this.record({
       source: 'replica',
       event: 'resync',
       detail: ok ? `${what} completed (${cost})` : `${what} aborted (${why})`,
-      reason: `${resyncCauses[cause]}${more}`,
+      reason: `${resyncCauses[cause]}${moreText(omitted)}`,
       failed: !ok,
       durationMs,
     });
@@ -137,6 +166,10 @@ export class Recorder {
     this.repeats.set(kind, { until: now + bounds.eventsRepeatMs, omitted: 0 });
     return last?.omitted ?? 0;
   }
+}
+
+function moreText(omitted: number): string {
+  return omitted === 0 ? '' : ` (and ${omitted} more since the last such event)`;
 }
 
 function causeText(cause: ElectionCause, names: readonly string[]): string {

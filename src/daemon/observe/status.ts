@@ -39,6 +39,7 @@ import { mebibyte } from '../../lib/disks.js';
 import { pageBytes } from '../../transfer/device-state.js';
 import type { RoundProgress } from '../../transfer/types.js';
 import type { TransferRecord, VerifyRecord } from '../../transfer/types.js';
+import { renamed } from '../../guest/verdict.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { resyncRate } from './resync-rate.js';
 import { slowdownsOf } from './slowdowns.js';
@@ -51,6 +52,8 @@ export interface StatusSources {
   readonly plane: DataPlane;
   readonly link: NativeLink | null;
   readonly guest: GuestRunner | null;
+  /** The VM has a channel for a guest agent, and none responds. */
+  readonly lacksAgent: boolean;
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
   readonly cpu: Vcpu | null;
   readonly disks: DiskNotes | null;
@@ -66,15 +69,17 @@ export interface StatusSources {
 }
 
 /** null: this replica does not lead. */
-export function namedVerdict({ cluster, engine }: StatusSources): Verdict<string> | null {
+export function namedVerdict({ cluster, engine, lacksAgent }: StatusSources): Verdict<string> | null {
   const nodes = nodesById(cluster.config);
   const verdict = engine.vm.verdict();
   if (verdict === null) return null;
-  const members = verdict.members.map((member) => ({
-    ...member,
-    node: nodes[member.node]?.name ?? String(member.node),
-  }));
-  return { ...verdict, members };
+  const { vm } = cluster.config;
+  const lacksService = vm.kind === 'qemu' && vm.ready === 'service' && engine.vm.guest.has('starting');
+  const notReady = lacksAgent ? 'agent' : lacksService && 'service';
+  return {
+    ...renamed(verdict, (node) => nodes[node]?.name ?? String(node)),
+    ...(verdict.serving && notReady && { notReady }),
+  };
 }
 
 export function replicaStatus(sources: StatusSources): ReplicaStatus {
@@ -89,8 +94,14 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
   const takeover = engine.failovers.last;
   const counters = plane.counters();
   const { state, summary, history } = engine.vm.guest;
-  const { starting, desired, lastHalt, syncing } = engine.vm.admin.status;
+  const { starting, desired, lastHalt, syncing, adoptionObstacle } = engine.vm.admin.status;
   const verdict = namedVerdict(sources);
+  // Programs wait for `ready` as `falcon up` does.
+  const isBooting =
+    state.phase === 'running' &&
+    summary.conditions.includes('starting') &&
+    config.vm.kind === 'qemu' &&
+    now < state.since + config.vm.readyTimeoutMs;
   return {
     node: node.name,
     index: self,
@@ -115,12 +126,14 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     admitted: summary.admittedBootOp > 0,
     starting,
     guest: {
-      state: publicState(state),
+      state: isBooting ? 'booting' : publicState(state),
       epoch: history.boots,
       pid: guest?.pid ?? null,
       syncOp: summary.syncOp,
       ...(summary.conditions.includes('passive') && { passive: true }),
       ...(engine.vm.guest.mark !== null && guest?.survival !== undefined && { newest: true }),
+      ...(engine.vm.guest.runs && summary.conditions.includes('starting') && { starting: true }),
+      ...(adoptionObstacle !== null && { waitsFor: adoptionObstacle }),
       frozen: state.phase === 'quarantined' ? { reason: state.reason, at: wallTime(state.since, now) } : null,
     },
     protection: verdict,

@@ -24,6 +24,8 @@ const verdictSchema = z.object({
   tolerated: z.int(),
   designed: z.int(),
   membershipChanging: z.literal(true).exactOptional(),
+  disksDiffer: z.array(z.string()).readonly().exactOptional(),
+  notReady: z.enum(['agent', 'service']).exactOptional(),
   outage: z.enum(outages).nullable(),
   members: z.array(
     z.object({
@@ -46,7 +48,15 @@ const mailSchema = z.object({
 type Mail = z.infer<typeof mailSchema>;
 
 /** 0.2.0 does not say what it knows, and drops a verdict with one of these. */
-const newerWords = ['LOG_LAGGING', 'CHECKPOINT_OVERDUE', 'CHECKPOINT_UNLOADABLE', 'blocked', 'disconnected'];
+const newerWords = [
+  'LOG_LAGGING',
+  'CHECKPOINT_OVERDUE',
+  'CHECKPOINT_UNLOADABLE',
+  'blocked',
+  'disconnected',
+  'ADOPTION_BLOCKED',
+  'TPM_LOST',
+];
 
 function toldTo({ knows }: Mail, verdict: Verdict<string> | null): Verdict<string> | null {
   if (verdict === null) return null;

@@ -66,7 +66,7 @@ export function probeService(
   if (probe === 'none' || vm.kind === 'none' || !node.vm) return;
   new ServiceProbe(job, {
     ...{ ...rest, probe, address: vm.address, port: vm.port },
-    serves: () => engine.role === 'primary' && engine.serves,
+    serves: () => engine.role === 'primary' && engine.serves && !engine.vm.guest.has('starting'),
     failed: (detail, answered) => inEngine(() => engine.vm.guard.probeFailed(now(), detail, answered)),
     recovered: () => inEngine(() => engine.vm.guard.recovered(now(), 'probe')),
   }).start();

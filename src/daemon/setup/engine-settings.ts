@@ -22,6 +22,7 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       expendable: config.fleet,
       firstBootWaitMs: bounds.firstBootWaitMs,
       fillWaitMs: bounds.fillWaitMs,
+      isReadyByTimer: vm.kind === 'qemu' && (vm.ready === 'started' || vm.ready === 'port'),
       rebootWaitMs: bounds.rebootWaitMs,
       quorumReadyWaitMs: vm.kind === 'qemu' ? vm.quorumReadyWaitMs : 0,
       againMinMs: bounds.bootAgainMinMs,

@@ -11,10 +11,16 @@ import { KvmGuest } from '../../adapters/qemu/kvm-guest.js';
 import { MediaCheck } from '../../adapters/qemu/media.js';
 import { loadNative } from '../../adapters/addon/native.js';
 import type { NativeReplica } from '../../adapters/addon/native.js';
-import { takeOrphan } from '../../adapters/qemu/orphan.js';
-import type { SurvivalOptions } from '../../adapters/qemu/qemu-process.js';
+import { readPausedFiles, takeOrphan } from '../../adapters/qemu/orphan.js';
+import type { QemuOptions, SurvivalOptions } from '../../adapters/qemu/qemu-process.js';
 import { uefi, machineTypeOf, modelOf } from '../../adapters/qemu/qemu-arguments.js';
 import { QemuGuest } from '../../adapters/qemu/qemu.js';
+import { SilentGuest } from '../../adapters/qemu/silent-guest.js';
+import type { SilentOptions } from '../../adapters/qemu/silent-guest.js';
+import type { OrphanWrites } from '../../adapters/disks/fingerprint.js';
+import { endOrphan } from '../../api/host/end-orphan.js';
+import { noGuest } from '../../api/host/lifecycle.js';
+import { bounds } from '../../lib/bounds.js';
 import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../../api/directory/cluster.js';
 import type { Cluster } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
@@ -46,14 +52,30 @@ export interface NodeGuest {
 }
 
 /** What the last daemon's guest has brought, or else what the next one will get. */
-export type Inherited = Pick<SurvivalOptions, 'orphan' | 'flowRecord'>;
+export interface Inherited extends Pick<SurvivalOptions, 'orphan' | 'flowRecord'> {
+  /** The last daemon's QEMU still has the taps, and does not respond. */
+  readonly silent: SilentOptions | null;
+}
 
 /** Before the taps are opened, which an orphan still has. Errors: STOP_FAILED, GUEST_MEMORY. */
-export async function inherit(cluster: Cluster, node: NodeConfig, warn: Warn): Promise<Inherited> {
+export async function inherit(cluster: Cluster, node: NodeConfig, restart: () => void): Promise<Inherited> {
   const paths = nodePaths(cluster.directory, node.name);
   const runsQemu = node.vm && cluster.config.vm.kind === 'qemu';
-  const orphan = runsQemu ? await takeOrphan({ ...paths, node: node.name }, warn) : null;
-  return { orphan, flowRecord: orphan?.fds.flows ?? loadNative().makeAnonymousFile('flows') };
+  const found = runsQemu ? await takeOrphan(paths, bounds.orphanAnswerMs) : null;
+  if (runsQemu && found === null) await endOrphan(cluster.directory, node.name, noGuest);
+  const orphan = found !== null && 'fds' in found ? found : null;
+  return {
+    orphan,
+    flowRecord: orphan?.fds.flows ?? loadNative().makeAnonymousFile('flows'),
+    silent: found !== null && 'why' in found ? { ...paths, ...found, node: node.name, restart } : null,
+  };
+}
+
+/** undefined: there is no orphan. */
+export function writesOf({ orphan, silent }: Inherited): OrphanWrites | undefined {
+  if (orphan === null) return silent === null ? undefined : { files: null, isOnlyWriter: false };
+  const { mark, migratingMark } = orphan.note;
+  return { files: readPausedFiles(orphan.fds.note), isOnlyWriter: (migratingMark ?? mark) !== null };
 }
 
 /** Errors: QEMU_FAILED. */
@@ -81,8 +103,8 @@ export function makeGuest(
   const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
   const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
   const disks = diskPlaces(cluster, node);
-  const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
-  const guest = new Guest({
+  const { silent, ...survivor } = inherited;
+  const options: QemuOptions = {
     ...files,
     ...{ accelerator, cpus, cpuModel, memoryMiB },
     disks,
@@ -110,7 +132,7 @@ export function makeGuest(
     vmSocket: paths.vmSocket,
     qmpSocket: paths.qmpSocket,
     survival: {
-      ...inherited,
+      ...survivor,
       socket: paths.orphanSocket,
       identity: digestOf(JSON.stringify([machine, cpus, disks.map(({ name, path }) => [name, path])])),
       hasLateWriters: cluster.config.fabric === 'shm',
@@ -120,9 +142,10 @@ export function makeGuest(
     ramName: node.name,
     user: guestUser(`${cluster.config.cluster}/${node.name}`),
     tpmUser: guestUser(`${cluster.config.cluster}/${node.name}/tpm`),
-    readyTimeoutMs: vm.readyTimeoutMs,
     warn,
-  });
+  };
+  const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
+  const guest = silent === null ? new Guest(options) : new SilentGuest(options, silent);
   if (
     vm.firmware === 'uefi' &&
     hardware?.uefiCode === undefined &&

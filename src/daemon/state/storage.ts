@@ -71,10 +71,15 @@ export function recoverLog(stored: Stored, self: NodeId, inherited: Inherited, l
   const native = loadNative();
   native.handleMemoryErrors();
   if (realtime(config)) enterRealtime((text) => logger.warn(text));
-  const { flowRecord, orphan } = inherited;
+  const { flowRecord, orphan, silent } = inherited;
   const openTaps = orphan?.taps ?? [];
   const options = nativeOptions(cluster, node, { self, promisedView: store.state.view, safety });
-  const replica = openReplica(native, { ...options, flowRecord, openTaps });
+  const replica = openReplica(native, {
+    ...options,
+    flowRecord,
+    openTaps,
+    ...(silent && { vm: false, taps: [] }),
+  });
   for (const fd of openTaps) closeSync(fd);
   const recovered = replica.recovered();
   logger.info({ ...recovered, table: undefined, setEntries: undefined }, 'log recovered');

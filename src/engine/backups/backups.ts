@@ -8,6 +8,8 @@ import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupsCore } from '../../backups/core.js';
 import { planBackups } from '../../backups/plan.js';
 import type { Availability } from '../../backups/plan.js';
+import { decideDisruption } from '../../guest/disruptions.js';
+import type { RecordDisruption } from '../../guest/disruptions.js';
 import { encodeInSync, hasMember, maskOf } from '../../guest/in-sync.js';
 import { backupsWanted, verdictDuringChange } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
@@ -50,6 +52,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'protocolOf' | '
   readonly voters: Pick<Voters, 'lagsOf'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly hasDisks: boolean;
+  readonly recordDisruption: RecordDisruption;
   /** Whether `durability: disk` is in force, and no pending change would end it. */
   isDurable(): boolean;
   lackInput(): readonly NodeId[];
@@ -212,6 +215,7 @@ export class Backups {
         return plane.releaseOutput(effect.view, effect.number, effect.alone, effect.relied);
       case 'propose': {
         const { members } = effect.entry;
+        if (members.length === 1 && !this.mayServeAlone()) return;
         const alone = members.length === 1 || (roster.inSync.current?.members.length ?? 1) === 1;
         log(alone ? 'info' : 'debug', 'the in-sync set changes', { members });
         return plane.propose(entryKinds.inSync, encodeInSync(effect.entry));
@@ -229,6 +233,17 @@ export class Backups {
           why: effect.why,
         });
     }
+  }
+
+  /** An in-sync set of the primary alone ends the right of all backups to boot the VM from their disks. */
+  private mayServeAlone(): boolean {
+    const { roster, recordDisruption } = this.ports;
+    if (roster.bootable.current.members.length <= 1) return true;
+    const reason = {
+      cause: 'serves-alone',
+      whenUnprotected: this.options.whenUnprotected ?? 'serve',
+    } as const;
+    return decideDisruption({ act: 'revoke-disks', reason }, recordDisruption);
   }
 
   private availability(peer: PeerFacts, report: GuestReport, { stream }: PlaneProgress): Availability {
@@ -351,11 +366,18 @@ function isStalled(report: GuestReport): boolean {
   return stallOf({ faults: faultsOf(report) }) !== undefined;
 }
 
+/** Whether the VM's newest state is in a guest that cannot be adopted yet. */
+function awaitsAdoption({ succession, members }: Survey): boolean {
+  const holder = members.find(({ node }) => succession.type === 'guest' && node === succession.node);
+  return holder?.report?.faults.includes('ADOPTION_BLOCKED') ?? false;
+}
+
 function outageOf({ now, progress, survey }: LeadingFacts, desired: DesiredState): Verdict<NodeId>['outage'] {
   const { type } = survey.succession;
   const { phase, admittedBootOp } = survey.own.report!;
   if (type === 'boot' || type === 'wait')
     return desired !== 'running' ? 'stopped' : type === 'boot' ? 'booting' : 'waiting';
+  if (awaitsAdoption(survey)) return 'waiting';
   if (phase === 'booting' || (isHere(survey) && admittedBootOp === 0)) return 'booting';
   if (isHere(survey) && isStalled(survey.own.report!)) return 'stalled';
   return phase === 'running' && progress.gate === 'open' && (progress.leaseEndsAt ?? 0) > now

@@ -4,8 +4,9 @@
  */
 import type { Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import { messageOf } from '../../lib/errors.js';
+import { asFalconError, messageOf } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
+import { lapseRetries } from '../vm/guest-keeper.js';
 import type { SessionPorts } from './session-context.js';
 
 type PassivePorts = Pick<SessionPorts, 'keeper' | 'queue' | 'now' | 'log'>;
@@ -16,6 +17,7 @@ export class PassiveGuest {
   /** When the primary paused its guest for the resync that made this guest passive. */
   private joinedAt: Milliseconds = 0;
   private queued = false;
+  private retryAt: Milliseconds = -Infinity;
 
   constructor(stateFile: string, ports: PassivePorts) {
     this.stateFile = stateFile;
@@ -31,38 +33,72 @@ export class PassiveGuest {
     this.joinedAt = at;
   }
 
-  /** Must be called only while no resync is replacing the local guest. */
+  /** Must be called only while no resync is replacing the local guest. A failed activation is repeated. */
   activate(why: string): void {
-    if (this.queued || !this.isPassive()) return;
+    if (this.queued || !this.isPassive() || this.ports.now() < this.retryAt) return;
     this.queued = true;
-    this.ports.queue.enqueue((guest) => this.load(guest, why).finally(() => (this.queued = false)));
+    this.ports.queue.enqueue((guest) =>
+      this.load(guest, why)
+        .catch((error: unknown) => this.postpone(error))
+        .finally(() => (this.queued = false)),
+    );
   }
 
   /** The guest may be dropped during any `await`, so each step checks that it is still passive. */
   private async load(guest: GuestRunner, why: string): Promise<void> {
     const { keeper, queue } = this.ports;
     const began = this.ports.now();
-    try {
-      if (!this.isPassive()) return;
-      const { op, at } = await queue.stream.saveDevices();
-      if (at !== null && this.isPassive()) await guest.loadState(this.stateFile);
-      if (!this.isPassive()) return;
-      await queue.stream.activate();
-      if (!this.isPassive()) return;
-      await guest.resume(this.ports.now() - (at ?? this.joinedAt) + bounds.guestClockAheadMs);
-      keeper.send({ type: 'activated', op });
-      this.ports.log('info', 'the passive guest is activated', {
-        why,
-        op,
-        ms: Math.round(this.ports.now() - began),
+    if (!this.isPassive()) return;
+    const { op, at } = await queue.stream.saveDevices();
+    const refusal = at !== null && this.isPassive() ? await refusalOfLoad(guest, this.stateFile) : null;
+    if (!this.isPassive()) return;
+    if (refusal !== null)
+      return keeper.end({
+        cause: 'dead',
+        detail: `GUEST_STATE_INVALID the checkpoint cannot be activated: ${refusal}`,
       });
-    } catch (error) {
-      const reason = `GUEST_STATE_INVALID the checkpoint cannot be activated: ${messageOf(error)}`;
-      if (this.isPassive()) keeper.send({ type: 'crashed', reason });
-    }
+    await queue.stream.activate();
+    if (!this.isPassive()) return;
+    keeper.set('resume-failed', false);
+    await guest
+      .resume(this.ports.now() - (at ?? this.joinedAt) + bounds.guestClockAheadMs)
+      .catch((error: unknown) => {
+        this.ports.log('warn', `the activated guest does not resume: ${messageOf(error)}`);
+        keeper.resumeFailed();
+      });
+    if (!this.isPassive()) return;
+    keeper.send({ type: 'activated', op });
+    this.ports.log('info', 'the passive guest is activated', {
+      why,
+      op,
+      ms: Math.round(this.ports.now() - began),
+    });
+  }
+
+  private postpone(error: unknown): void {
+    const { keeper, log, now } = this.ports;
+    if (!this.isPassive()) return;
+    log('warn', `the passive guest is kept, and its activation is retried: ${messageOf(error)}`);
+    this.retryAt = now() + bounds.diskRetryMs;
+    keeper.send({
+      type: 'condition',
+      condition: 'resume-failed',
+      until: now() + lapseRetries * bounds.diskRetryMs,
+    });
   }
 
   private isPassive(): boolean {
     return this.ports.keeper.has('passive');
+  }
+}
+
+/** Returns why QEMU finds the device state invalid; null: it is loaded. Any other failure rejects. */
+async function refusalOfLoad(guest: GuestRunner, stateFile: string): Promise<string | null> {
+  try {
+    await guest.loadState(stateFile);
+    return null;
+  } catch (error) {
+    if (asFalconError(error).code === 'GUEST_STATE_INVALID') return messageOf(error);
+    throw error;
   }
 }

@@ -16,6 +16,8 @@ import type { SessionContext, SessionPorts } from './session-context.js';
 
 const unrecorded = 'DISK_FAILED the resync cannot be recorded';
 
+const noRoom = /No space left on device|Disk quota exceeded/;
+
 /** Matches the only errors that are known not to come from the writeback of an image. */
 const refusedForRoom = /^DISK_FAILED (?!force ).*: (No space left on device|Disk quota exceeded)$/;
 
@@ -97,25 +99,24 @@ export class ResyncTargetSteps {
     const now = this.ports.now();
     const { session } = event;
     if (this.driver.receiving?.id !== session) {
-      const reason = 'GUEST_BEHIND the guest has missed too much input to continue';
-      if (event.type === 'transfer-outrun' && keeper.runs) keeper.send({ type: 'crashed', reason });
+      if (event.type === 'transfer-outrun' && keeper.runs) keeper.end({ cause: 'log-gap' });
       return;
     }
     if (event.type === 'transfer-progress') this.progressAt = now;
     if (event.type === 'transfer-arrived') this.arrived = event;
     if (event.type === 'transfer-applied') disks?.endApply(true);
-    if (event.type === 'transfer-failed' && event.code === 'DISK_FAILED') this.onDiskFailure(now);
+    if (event.type === 'transfer-failed' && event.code === 'DISK_FAILED') this.onDiskFailure(now, event.why);
     if (event.type === 'transfer-installed')
       this.withGuest(session, (guest, status) => this.resume(guest, status));
   }
 
-  private onDiskFailure(now: Milliseconds): void {
+  private onDiskFailure(now: Milliseconds, why: string): void {
     this.stalledUntil = now + bounds.diskRetryMs;
     this.ports.keeper.send({ type: 'condition', condition: 'disk-stalled', until: this.stalledUntil });
     // The volume may have room for the disks, but not for staging them. If no guest is kept here, invalidate
     // the disks, so that the next session writes them in place. On a full volume that would fail too, and
     // would only destroy consistent disks.
-    if (!this.kept && this.hadRoom) this.ports.disks?.invalidate();
+    if (!this.kept && this.hadRoom) this.ports.disks?.stagingFailed(noRoom.test(why));
   }
 
   guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
@@ -145,7 +146,7 @@ export class ResyncTargetSteps {
       case 'open':
         return this.open(effect);
       case 'overwrite':
-        return keeper.send({ type: 'overwritten' });
+        return keeper.send({ type: 'overwritten', from: effect.peer });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
         this.ports.loads(viewOfSession(session), this.driver.receiving?.peer ?? null);
@@ -157,7 +158,7 @@ export class ResyncTargetSteps {
         return;
       case 'discard':
         disks?.endApply(false);
-        return keeper.send({ type: 'dropped' });
+        return keeper.end({ cause: 'no-state', detail: 'its resync was aborted' });
     }
   }
 
@@ -170,7 +171,7 @@ export class ResyncTargetSteps {
     this.hadRoom = this.ports.imagesHaveRoom(peer);
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
-    else if (!continues) keeper.send({ type: 'overwritten' });
+    else if (!continues) keeper.send({ type: 'overwritten', from: peer });
     this.withGuest(session, async (guest, { offer: { lineage, stream } }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
       else if (!continues || !this.driver.options.core.closesAtOnce)

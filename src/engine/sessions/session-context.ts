@@ -19,7 +19,10 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
     DataPlane,
     Extract<keyof DataPlane, `transfer${string}`> | 'progress' | 'sendMail' | 'streamDrop'
   >;
-  readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has' | 'send' | 'set' | 'callbacks'>;
+  readonly keeper: Pick<
+    GuestKeeper,
+    'state' | 'runs' | 'has' | 'send' | 'set' | 'end' | 'resumeFailed' | 'callbacks'
+  >;
   readonly queue: Pick<
     GuestQueue,
     | 'bases'
@@ -46,7 +49,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
     | 'intents'
     | 'beginInitialSync'
     | 'placesForInitialSync'
-    | 'invalidate'
+    | 'stagingFailed'
     | 'beginApply'
     | 'endApply'
     | 'markInSync'

@@ -1,14 +1,19 @@
 /**
  * Marks the primary's guest as having the newest state, and lets a marked guest that has outlived its daemon
- * continue. The rules are in src/guest/adoption.ts.
+ * continue. A guest that cannot be adopted yet is kept. The rules are in src/guest/adoption.ts.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { whyStale } from '../../guest/adoption.js';
+import { isUnprovable, whyObsolete } from '../../guest/adoption.js';
+import type { BootableSet } from '../../guest/bootable-set.js';
+import type { RecoveredFacts } from '../../guest/adoption.js';
+import type { EndReason } from '../../guest/disruptions.js';
 import { countOnAdoption, countOnClaim, decodeInSync, encodeInSync } from '../../guest/in-sync.js';
+import type { InSyncEntry } from '../../guest/in-sync.js';
+import { messageOf } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../../ports/data-plane.js';
-import type { GuestMark } from '../../ports/guest.js';
+import type { AdoptionOutcome, GuestCallbacks, GuestMark } from '../../ports/guest.js';
 import { adoptionProtocol } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from '../members/peers.js';
@@ -20,11 +25,14 @@ import type { GuestQueue } from './guest-queue.js';
 
 export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'propose'>;
-  readonly keeper: Pick<GuestKeeper, 'mark' | 'runs' | 'has' | 'send'>;
-  readonly queue: Pick<GuestQueue, 'enqueue' | 'stop'>;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'mark' | 'runs' | 'has' | 'send' | 'end' | 'callbacks'>;
+  readonly queue: Pick<GuestQueue, 'enqueue'>;
   readonly peers: Pick<Peers, 'connected'>;
   /** null: the VM has no disks. */
-  readonly disks: Pick<DiskRecord, 'content' | 'note'> | null;
+  readonly disks: Pick<DiskRecord, 'content' | 'note' | 'checkUnedited'> | null;
+  bootable(): BootableSet;
+  now(): Milliseconds;
+  requestTick(): void;
 }
 
 export class Adoption {
@@ -34,22 +42,56 @@ export class Adoption {
   private servedView: View = 0;
   /** The view of the last proposal, and when to repeat it. A proposal may be dropped. */
   private proposed = { view: 0, againAt: 0 };
+  /** For the guest that the previous daemon has left; null: this daemon cannot adopt one. */
+  private callbacks: GuestCallbacks | null = null;
+  /** When the pending attempt to attach began; null: there is none. */
+  private attemptedAt: Milliseconds | null = null;
+  private retryAt: Milliseconds = -Infinity;
+  private blocker: string | null = null;
 
   constructor(options: EngineOptions, ports: AdoptionPorts) {
     this.options = options;
     this.ports = ports;
   }
 
-  /** At the daemon's start, adopts or stops the guest that the previous daemon has left. */
+  /** Why the guest that the previous daemon has left cannot be resumed; null: it can, or there is none. */
+  get obstacle(): string | null {
+    return this.ports.keeper.state.phase === 'adopted' ? this.blocker : null;
+  }
+
+  /**
+   * At the daemon's start, stops the guest that the previous daemon has left if it is proven to be of no use.
+   * Any other is not touched before the first tick, since the start may still fail.
+   */
   start(): void {
-    const { guest, keeper, queue, log } = this.ports;
+    const { guest, keeper } = this.ports;
     const orphan = guest?.survival?.orphan ?? null;
     if (orphan === null) return;
-    const why = orphan.mark === null ? "it was not the primary's" : this.whyNot(orphan.mark);
-    if (orphan.mark !== null && why === null) return keeper.send({ type: 'found', mark: orphan.mark });
-    log('info', 'the previous daemon left a guest that cannot be adopted, so it is stopped', { why });
-    guest?.survival?.mark(null);
-    queue.enqueue((runner) => queue.stop(runner));
+    // No mark names a later view than this member has promised.
+    const mark = orphan.mark === 'unknown' ? { view: this.options.hardState.view, bootOp: 0 } : orphan.mark;
+    keeper.send({ type: 'found', mark });
+    const reason = this.whyUseless(orphan.mark);
+    if (reason !== null) return keeper.end(reason);
+    const callbacks = keeper.callbacks(mark!.bootOp);
+    guest?.survival?.watch(callbacks.onExit);
+    if (orphan.mark === 'unknown' || !isUnprovable(mark!, this.recovered)) this.callbacks = callbacks;
+    else this.block('the log lacks the entries that would show whether another guest has served since');
+  }
+
+  /** Attaches to the guest that the previous daemon has left, and repeats that until it succeeds. */
+  tick(now: Milliseconds): void {
+    const { keeper, queue } = this.ports;
+    const { state } = keeper;
+    const { callbacks } = this;
+    if (state.phase !== 'adopted' || state.attached || callbacks === null) return;
+    if (now >= (this.attemptedAt ?? Infinity) + this.options.readiness.hangMs)
+      this.block('its QEMU does not respond');
+    if (this.attemptedAt !== null || now < this.retryAt) return;
+    this.attemptedAt = now;
+    queue.enqueue(async ({ survival }) => {
+      const blocked = (error: unknown): AdoptionOutcome => ({ type: 'blocked', detail: messageOf(error) });
+      this.onAttempt(await survival!.adopt(callbacks).catch(blocked));
+    });
   }
 
   /**
@@ -66,15 +108,25 @@ export class Adoption {
   }
 
   /**
-   * Proposes that the guest adopted from the previous daemon resume, or drops it. Called on a primary when no
-   * member has a better guest.
+   * Proposes that the guest adopted from the previous daemon resume. Called on a primary when no member has a
+   * better guest.
    */
   resume(facts: LeadingFacts): void {
-    const { keeper } = this.ports;
-    if (!this.hasConsistentDisks || (keeper.mark !== null && this.isOvertaken(keeper.mark)))
-      return keeper.send({ type: 'dropped' });
+    const { keeper, disks, guest, bootable } = this.ports;
+    const { state, mark } = keeper;
+    const servedView = this.options.holdsAllOutput ? 0 : (disks?.note.servedView ?? 0);
+    // A member with an older release serves without an entry in the log.
+    if (servedView > (mark?.view ?? Infinity)) return keeper.end({ cause: 'stale', view: servedView });
+    if (state.phase !== 'adopted' || !state.attached) return;
+    const paused = this.proposed.view === facts.view ? null : (guest?.survival?.pausedFiles() ?? null);
+    if (paused !== null) disks?.checkUnedited(paused);
+    if (!this.hasConsistentDisks) return keeper.end({ cause: 'disks-changed' });
+    if (this.mayServeUnclaimed) return this.block('a member with an older release may have served since');
+    this.blocker = null;
     keeper.send({ type: 'leads', view: facts.view });
-    if (keeper.mark?.view === facts.view) this.propose(facts, countOnAdoption);
+    const { members } = bootable();
+    const keepsDisks = members.includes(this.options.core.self);
+    this.propose(facts, { count: countOnAdoption, ...(keepsDisks && { members, bootable: true }) });
   }
 
   /**
@@ -96,7 +148,7 @@ export class Adoption {
     const mayMark = holdsAllOutput || keeper.mark !== null || this.allKnowClaims(others);
     if (caughtUp && mayMark && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
     if (holdsAllOutput || this.servedView === view) return true;
-    if (caughtUp && keeper.runs) this.propose(facts, countOnClaim);
+    if (caughtUp && keeper.runs) this.propose(facts, { count: countOnClaim });
     return false;
   }
 
@@ -109,14 +161,6 @@ export class Adoption {
     return !this.options.holdsAllOutput && !this.allKnowClaims([...this.ports.peers.connected]);
   }
 
-  /**
-   * Whether a member with an older release may have served, unrecorded in the log, while this one was down.
-   */
-  private isOvertaken({ view }: GuestMark): boolean {
-    const { disks } = this.ports;
-    return this.mayServeUnclaimed || (!this.options.holdsAllOutput && (disks?.note.servedView ?? 0) > view);
-  }
-
   private allKnowClaims(members: readonly NodeId[]): boolean {
     return members.every((member) => this.ports.protocolOf(member) >= adoptionProtocol);
   }
@@ -125,17 +169,43 @@ export class Adoption {
     return (this.ports.disks?.content ?? 'whole') === 'whole';
   }
 
-  private whyNot(mark: GuestMark): string | null {
-    const { tail, setEntries = [], baseView = 0, reshaped } = this.options;
-    if (reshaped === true) return "the VM's hardware has changed";
-    return this.hasConsistentDisks
-      ? whyStale(mark, { tail, setEntries, baseView })
-      : 'its disks have changed';
+  private get recovered(): RecoveredFacts {
+    const { tail, setEntries = [], baseView = 0 } = this.options;
+    return { tail, setEntries, baseView };
   }
 
-  private propose({ now, view }: { readonly now: Milliseconds; readonly view: View }, count: number): void {
+  private whyUseless(mark: GuestMark | null | 'unknown'): EndReason | null {
+    if (mark === null) return { cause: 'not-adoptable' };
+    if (this.options.reshaped === true) return { cause: 'hardware-changed' };
+    if (mark === 'unknown') return null;
+    return whyObsolete(mark, this.recovered) ?? (this.hasConsistentDisks ? null : { cause: 'disks-changed' });
+  }
+
+  private onAttempt(outcome: AdoptionOutcome): void {
+    const { keeper, now, requestTick } = this.ports;
+    this.attemptedAt = null;
+    this.retryAt = now() + this.options.readiness.pingMs;
+    if (keeper.state.phase !== 'adopted') return;
+    if (outcome.type === 'blocked') this.block(outcome.detail);
+    else if (outcome.type === 'dead') keeper.end({ cause: 'dead', detail: outcome.detail });
+    else {
+      this.blocker = null;
+      keeper.send({ type: 'attached' });
+    }
+    requestTick();
+  }
+
+  private block(why: string): void {
+    if (why !== this.blocker) this.ports.log('warn', `ADOPTION_BLOCKED: the guest stays paused: ${why}`);
+    this.blocker = why;
+  }
+
+  private propose({ now, view }: LeadingFacts, entry: Partial<InSyncEntry> & { count: number }): void {
     if (view === this.proposed.view && now < this.proposed.againAt) return;
     this.proposed = { view, againAt: now + bounds.silentReports * this.options.reportIntervalMs };
-    this.ports.plane.propose(entryKinds.inSync, encodeInSync({ members: [this.options.core.self], count }));
+    this.ports.plane.propose(
+      entryKinds.inSync,
+      encodeInSync({ members: [this.options.core.self], ...entry }),
+    );
   }
 }

@@ -5,6 +5,8 @@
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bootModes, BootBackOff, decideBoot } from '../../guest/boot-policy.js';
 import { keepsBootableAt } from '../../guest/bootable-set.js';
+import { decideDisruption } from '../../guest/disruptions.js';
+import type { PowerReason, RecordDisruption } from '../../guest/disruptions.js';
 import { countOnOperatorChoice, encodeInSync } from '../../guest/in-sync.js';
 import type { Succession } from '../../guest/succession.js';
 import { entryKinds } from '../../ports/data-plane.js';
@@ -12,6 +14,7 @@ import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
+import { inSyncOf } from './roster.js';
 import type { Roster, Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
@@ -28,6 +31,7 @@ export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
   /** null: the VM has no disks. */
   readonly disks: Pick<DiskRecord, 'choose'> | null;
   readonly shape: Pick<ShapeChange, 'precedesBoot'>;
+  readonly recordDisruption: RecordDisruption;
 }
 
 /** Facts about the view that this replica leads. */
@@ -123,14 +127,16 @@ export class Boots {
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
     if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
-      this.proposeBoot(survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual), now);
+      const text = survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual);
+      this.proposeBoot({ cause: 'no-guest', inSync: inSyncOf(members) }, text, now);
     }
     this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);
   }
 
-  /** Proposes a cold boot, which stops every guest and boots the VM on this member. */
-  proposeBoot(reason: string, now: Milliseconds): void {
+  /** Proposes a cold boot, which stops every guest and boots the VM on this member. `reason`: for the journal. */
+  proposeBoot(why: PowerReason, reason: string, now: Milliseconds): void {
     if (this.proposedAt !== null) return;
+    if (!decideDisruption({ act: 'boot', reason: why }, this.ports.recordDisruption)) return;
     this.proposedAt = now;
     this.reason = reason;
     this.ports.log('info', 'guests are booted', { reason });

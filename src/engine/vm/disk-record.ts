@@ -5,6 +5,8 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { compareTerms, learnNote } from '../../guest/disk-origin.js';
+import { decideDisruption } from '../../guest/disruptions.js';
+import type { RecordDisruption, RevokeReason } from '../../guest/disruptions.js';
 import { majorityOf } from '../../guest/protection.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskContent, DiskPlace } from '../../lib/disks.js';
@@ -13,6 +15,7 @@ import type {
   CheckpointFiles,
   DiskNote,
   DiskNotes,
+  FileState,
   GuestWrites,
   IntentFiles,
 } from '../../ports/disk-notes.js';
@@ -34,6 +37,9 @@ export interface DiskRecordPorts extends StoreJobPorts {
   readonly peers: Pick<Peers, 'reports' | 'report'>;
   /** Called when the other members must learn of a change in who served last, or in the disks' state. */
   sendReport(): void;
+  /** Whether the log names this member's disks as able to boot the VM. */
+  isBootable(): boolean;
+  readonly recordDisruption: RecordDisruption;
 }
 
 export class DiskRecord {
@@ -91,7 +97,7 @@ export class DiskRecord {
     const before = this.latest;
     const note = learnNote(before, report, self, recoveredOp, this.synced);
     if (note === before) return;
-    if (note.content !== before.content) this.warnOutdated();
+    if (note.content !== before.content && this.mayRevoke({ cause: 'rolled-back' })) this.warnOutdated();
     const progress = compareTerms(note, before) === 0 && note.behind === before.behind;
     if (progress && note.server !== self) this.advance(note.servedOp);
     else this.write(note);
@@ -170,10 +176,15 @@ export class DiskRecord {
     return this.isStoredAs('partial') ? places.map((place) => ({ ...place, beside: '' })) : places;
   }
 
-  /** Marks the disks as inconsistent. */
-  invalidate(): void {
-    this.applying = false;
-    if (this.latest.content !== 'partial') this.write({ content: 'partial' });
+  /** Called when a resync cannot stage its pages. Disks that are marked as partial are written in place. */
+  stagingFailed(isFull: boolean): void {
+    this.invalidate({ cause: 'staging-failed', isFull, isBootable: this.ports.isBootable() });
+  }
+
+  /** Marks the disks as outdated if an image has been written since its paused guest recorded `paused`. */
+  checkUnedited(paused: readonly FileState[]): void {
+    if (this.latest.content !== 'whole' || !this.notes.isEditedSince(paused)) return;
+    if (this.mayRevoke({ cause: 'images-changed', change: 'edited' })) this.write({ content: 'outdated' });
   }
 
   /**
@@ -188,7 +199,7 @@ export class DiskRecord {
   /** Ends an atomic apply of staged pages, if one is running. An abort leaves the disks inconsistent. */
   endApply(complete: boolean): void {
     if (complete) this.applying = false;
-    else if (this.applying) this.invalidate();
+    else if (this.applying) this.invalidate({ cause: 'resync' });
   }
 
   /**
@@ -260,6 +271,18 @@ export class DiskRecord {
     return { servedView: view, count: servedView === view ? count + 1 : 0, servedOp: 0 };
   }
 
+  /** Marks the disks as inconsistent. */
+  private invalidate(reason: RevokeReason): void {
+    const { content } = this.latest;
+    if (content === 'whole' && !this.mayRevoke(reason)) return;
+    this.applying = false;
+    if (content !== 'partial') this.write({ content: 'partial' });
+  }
+
+  private mayRevoke(reason: RevokeReason): boolean {
+    return decideDisruption({ act: 'revoke-disks', reason }, this.ports.recordDisruption);
+  }
+
   private warnOutdated(): void {
     this.ports.log(
       'error',
@@ -281,7 +304,7 @@ export class DiskRecord {
    */
   private async markPartial(): Promise<boolean> {
     const { content } = this.latest;
-    this.invalidate();
+    this.invalidate({ cause: 'resync' });
     if (await this.flush()) return true;
     this.write({ content });
     return false;

@@ -37,13 +37,13 @@ export const unguarded: EngineGuardOptions = {
 /** A member whose guest has one of these status flags delays its candidacy, so others are elected first. */
 const delayingConditions: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
-export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
+export interface GuardPorts extends Pick<EnginePorts, 'log' | 'decided' | 'fail'> {
   readonly plane: Pick<DataPlane, 'sendMail'>;
   readonly peers: Pick<Peers, 'connected'>;
   readonly boots: Pick<Boots, 'proposeBoot'>;
   readonly keeper: Pick<
     GuestKeeper,
-    'summary' | 'runs' | 'has' | 'send' | 'set' | 'quarantine' | 'setFreezeOnMemoryError'
+    'summary' | 'runs' | 'has' | 'end' | 'set' | 'quarantine' | 'setFreezeOnMemoryError'
   >;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
@@ -73,9 +73,12 @@ export class Guard {
   /** The entries up to `op` have been waiting for their fsync since the time `since`. */
   private pendingFsync: { readonly op: number; readonly since: Milliseconds } | null = null;
   private watchedAt: Milliseconds = 0;
+  private startingAt: Milliseconds = -Infinity;
   private readonly pauseMs: Milliseconds;
   private readonly bypassesLog: boolean;
   private silent = false;
+  /** The other members that are in sync, as of the last survey. */
+  private inSync: readonly NodeId[] = [];
   /** The service has a request or a connection attempt that it has not answered. */
   private responsePending = false;
 
@@ -106,6 +109,7 @@ export class Guard {
   }
 
   surveyed(now: Milliseconds, cluster: Cluster): void {
+    this.inSync = cluster.others.filter(({ inSync }) => inSync).map(({ node }) => node);
     this.step(now, { type: 'surveyed', cluster });
     const defersElection = delayingConditions.some((one) => this.ports.keeper.has(one));
     if (defersElection !== this.defersElection)
@@ -219,7 +223,9 @@ export class Guard {
 
   private watchReplies(now: Milliseconds, progress: PlaneProgress, runs: boolean): void {
     const { askedSince, refusesSince, heldSince } = progress;
-    const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
+    // A guest that is still booting owes no response.
+    if (this.ports.keeper.has('starting')) this.startingAt = now;
+    const since = Math.max(Math.min(askedSince ?? Infinity, refusesSince ?? Infinity), this.startingAt);
     this.responsePending = since !== Infinity;
     const pendingMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
     // A backup that gets no input has only the primary's open requests, as of its last checkpoint.
@@ -239,7 +245,10 @@ export class Guard {
     if (silent === this.silent) return;
     this.silent = silent;
     if (!silent) return this.recovered(now, 'replies');
-    const what = since === refusesSince ? 'has accepted no connection' : 'has sent no response';
+    const what =
+      (refusesSince ?? Infinity) <= (askedSince ?? Infinity)
+        ? 'has accepted no connection'
+        : 'has sent no response';
     const detail = `the service here ${what} for ${Math.round(now - since)} ms`;
     this.observe(now, { source: 'replies', scope: 'service', severity: 'recoverable', detail });
   }
@@ -279,21 +288,18 @@ export class Guard {
           `${effect.cause}: no member is healthier, so the VM waits here for the fault to end`,
         );
       case 'discard':
-        return this.discard(effect.cause);
+        return this.discard(effect);
     }
   }
 
-  private discard(cause: Fault): void {
-    const { keeper, queue, guest, log } = this.ports;
-    const reason = `${cause}: the guest is discarded`;
-    if (keeper.runs) keeper.send({ type: 'crashed', reason });
-    else {
-      log('error', reason);
-      keeper.send({ type: 'dropped' });
-    }
+  private discard({ cause, by }: Extract<HealthEffect, { type: 'discard' }>): void {
+    const { keeper, queue, log } = this.ports;
+    log('error', `${cause}: the guest is discarded`);
+    keeper.end(
+      by === null ? { cause: 'no-state', detail: cause } : { cause: 'replaced', fault: cause, by },
+      cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE',
+    );
     if (cause === 'DISK_FAILED') queue.generations?.forget();
-    // Bypass the guest's command queue, which is blocked on this hung process.
-    if (cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE') void guest?.stop();
   }
 
   private broadcast(now: Milliseconds): void {
@@ -316,15 +322,20 @@ export class Guard {
       case 'mend':
       case 'leave':
         return;
-      case 'freeze':
-        return void keeper.quarantine(text, because.scope === 'guest' ? 'guest' : 'host');
+      case 'freeze': {
+        const isDead = because.scope === 'guest' && because.source === 'QEMU';
+        return void keeper.quarantine(
+          isDead ? { cause: 'dead', detail: text } : { cause: 'fault', detail: text, inSync: this.inSync },
+          because.scope === 'guest' ? 'guest' : 'host',
+        );
+      }
       case 'heal':
         return keeper.set('unresponsive', true);
       case 'boot':
         // Propose the boot first, so that the next primary knows of it. The quarantine keeps the guest's
         // memory as evidence until the next guest starts.
-        boots.proposeBoot(reason, now);
-        return void keeper.quarantine(text, 'guest');
+        boots.proposeBoot({ cause: 'service-failed' }, reason, now);
+        return void keeper.quarantine({ cause: 'service-failed', detail: text }, 'guest');
     }
   }
 }

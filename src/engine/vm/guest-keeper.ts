@@ -5,6 +5,7 @@
 import type { Milliseconds } from '../../consensus/types.js';
 import { GuestCore } from '../../guest/core.js';
 import type { GuestSummary, VmHistory } from '../../guest/core.js';
+import type { EndReason, FreezeReason, RecordDisruption } from '../../guest/disruptions.js';
 import type { GuestState, Quarantined } from '../../guest/state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -18,7 +19,11 @@ import type { EnginePorts } from '../types.js';
 
 export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
   readonly plane: Pick<DataPlane, 'admitInput' | 'adoptGuest' | 'expectGuest' | 'setGuest'>;
-  readonly queue: Pick<GuestQueue, 'enqueue' | 'start' | 'stop' | 'quarantine' | 'resume' | 'resumeAdopted'>;
+  readonly queue: Pick<
+    GuestQueue,
+    'enqueue' | 'start' | 'stop' | 'kill' | 'quarantine' | 'resume' | 'resumeAdopted'
+  >;
+  readonly recordDisruption: RecordDisruption;
   mark(mark: GuestMark | null): void;
   now(): Milliseconds;
   leads(): boolean;
@@ -34,6 +39,10 @@ export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
 /** A fault counts as ended if it does not recur within this many retry intervals. */
 export const lapseRetries = 3;
 
+function lost(detail: string): { readonly cause: 'dead'; readonly detail: string } {
+  return { cause: 'dead', detail };
+}
+
 export class GuestKeeper {
   private readonly core: GuestCore;
   private readonly ports: GuestPorts;
@@ -42,6 +51,8 @@ export class GuestKeeper {
   /** The number of the process that is attached to the data plane's NIC rings; null: none is. */
   private attached: number | null = null;
   private resumeAt: Milliseconds = Infinity;
+  /** When the hypervisor of the primary's guest disconnected from the data plane, without having exited. */
+  private detachedAt: Milliseconds = Infinity;
 
   constructor(options: GuestOptions, ports: GuestPorts) {
     this.core = new GuestCore(options);
@@ -103,10 +114,22 @@ export class GuestKeeper {
   }
 
   /** Freezes the guest after a fault. Returns false if no guest was running. */
-  quarantine(reason: string, fault: Quarantined['fault']): boolean {
+  quarantine(reason: FreezeReason, fault: Quarantined['fault']): boolean {
     const { runs } = this;
-    this.send({ type: 'quarantine', reason: `GUEST_FROZEN ${reason}`, fault });
+    this.send({ type: 'quarantine', reason, fault });
     return runs;
+  }
+
+  /** Stops the guest, unless src/guest/disruptions.ts refuses the reason. `hung`: as in the effect `stop`. */
+  end(reason: EndReason, hung = false): void {
+    this.send({ type: 'end', reason });
+    if (hung && this.state.phase === 'absent') this.ports.queue.kill();
+  }
+
+  tick(leads: boolean): void {
+    this.send({ type: 'tick', leads });
+    if (this.ports.now() >= this.detachedAt + bounds.guestKillMs)
+      this.ports.fail('VM_LINK QEMU has disconnected and is paused: the next daemon adopts it');
   }
 
   setFreezeOnMemoryError(may: boolean): void {
@@ -132,13 +155,18 @@ export class GuestKeeper {
 
   onAttached(): void {
     this.attached = this.process;
+    this.detachedAt = Infinity;
   }
 
   onDetached(): void {
     const { attached } = this;
     this.attached = null;
-    if (attached === this.process && (this.runs || this.state.phase === 'adopted'))
-      this.send({ type: 'crashed', reason: 'QEMU_LOST the guest is gone' });
+    const { state } = this;
+    if (attached !== this.process || !(this.runs || (state.phase === 'adopted' && state.attached))) return;
+    if (this.mark === null) return this.send({ type: 'end', reason: lost('QEMU_LOST the guest is gone') });
+    // Usually QEMU is exiting, and `onExit` follows. If not, it has paused a guest that may be the last.
+    this.detachedAt = this.ports.now();
+    this.set('resume-failed', true);
   }
 
   /** Returns the callbacks for the next hypervisor process. `bootOp`: 0 if it is to receive a checkpoint. */
@@ -152,19 +180,20 @@ export class GuestKeeper {
     return {
       // The NIC rings are emptied only after the previous guest has detached from them.
       onEmpty: (links) => this.ports.plane.expectGuest(links),
+      onRunning: current(() => this.send({ type: 'running', bootOp })),
       onReady: current(() => this.send({ type: 'ready', bootOp })),
-      onExit: current((reason) => this.send({ type: 'crashed', reason })),
+      onExit: current((reason) => this.end(lost(reason))),
       onHalt: current((cause) =>
         this.send({ type: 'halted', cause, as: this.ports.leads() ? 'primary' : 'backup' }),
       ),
       onDiskError: current((reason) => this.onDiskError(reason)),
       onPanic: current((reason) => {
-        // A guest that panics while booting has never served, and there is no other guest to compare it with.
-        if (this.state.phase === 'booting') this.send({ type: 'crashed', reason: `QEMU_LOST ${reason}` });
+        // Such a guest has never served, and there is no other guest to compare it with.
+        if (this.state.phase === 'booting') this.end(lost(`QEMU_LOST ${reason}`));
         else this.ports.panicked(reason);
       }),
       onMemoryError: current((reason) => {
-        if (this.quarantine(reason, 'host')) this.ports.memoryFailed(reason);
+        if (this.quarantine(lost(reason), 'host')) this.ports.memoryFailed(reason);
       }),
     };
   }
@@ -185,8 +214,6 @@ export class GuestKeeper {
     switch (effect.type) {
       case 'start':
         return this.start(effect.bootOp, effect.evidence);
-      case 'adopt':
-        return this.adopt(effect.bootOp);
       case 'resume':
         plane.adoptGuest(effect.bootOp, effect.op);
         return queue.enqueue((guest) => queue.resumeAdopted(guest));
@@ -194,7 +221,10 @@ export class GuestKeeper {
         return this.ports.mark(effect.mark);
       case 'stop':
         this.process++;
+        if (effect.hung) queue.kill();
         return queue.enqueue((guest) => queue.stop(guest));
+      case 'disruption':
+        return this.ports.recordDisruption(effect.record);
       case 'freeze':
         return queue.enqueue((guest) => queue.quarantine(guest));
       case 'deliver':
@@ -207,6 +237,8 @@ export class GuestKeeper {
         return this.ports.fail(effect.why);
       case 'entered':
         this.resumeAt = Infinity;
+        // An adopted guest keeps its QEMU as it begins to run.
+        if (effect.phase !== 'running') this.detachedAt = Infinity;
         return this.ports.entered(effect.phase);
     }
   }
@@ -221,21 +253,9 @@ export class GuestKeeper {
       try {
         await queue.start(guest, callbacks);
       } catch (error) {
-        callbacks.onExit(`QEMU_FAILED ${messageOf(error)}`);
+        if (process === this.process)
+          this.send({ type: 'not-started', reason: `QEMU_FAILED ${messageOf(error)}` });
       }
-    });
-  }
-
-  private adopt(bootOp: Op): void {
-    const callbacks = this.callbacks(bootOp);
-    this.ports.queue.enqueue(async ({ survival }) => {
-      try {
-        await survival?.adopt(callbacks);
-        callbacks.onReady();
-      } catch (error) {
-        callbacks.onExit(`QEMU_LOST it cannot be adopted: ${messageOf(error)}`);
-      }
-      this.ports.requestTick();
     });
   }
 

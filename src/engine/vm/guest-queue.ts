@@ -119,6 +119,11 @@ export class GuestQueue {
     this.ports.plane.transferRebase(peer, epoch);
   }
 
+  /** Ends the hypervisor ahead of the queued commands, which would wait for ever if it hangs. */
+  kill(): void {
+    this.ports.guest?.stop().catch((error: unknown) => this.ports.log('warn', messageOf(error)));
+  }
+
   // ---- to be called only from enqueued work
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {

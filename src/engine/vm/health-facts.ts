@@ -57,6 +57,7 @@ function memberOf(member: RankedMember, { primary, targets, cut, receivingInstea
     inSync: isInSync(member),
     mayHaveGuest: rank !== 'none',
     passive: conditions.includes('passive'),
+    departing: report.departing,
     serves: node === primary && runsAsVm(node, report),
     owesResponse: conditions.includes('owes-response') || conditions.includes('lagging'),
     resyncing: targets.includes(node),

@@ -14,6 +14,7 @@ import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport, MemberFault } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
+import type { Adoption } from './adoption.js';
 import type { CheckpointTest } from './checkpoint-test.js';
 import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
@@ -40,6 +41,7 @@ export const unprobed: ReadinessOptions = {
 export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 'scheduler' | 'log'> {
   readonly plane: Pick<DataPlane, 'probeLan'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
+  readonly adoption: Pick<Adoption, 'obstacle'>;
   readonly checkpoints: Pick<CheckpointTest, 'run' | 'hasFailed' | 'onContinued'>;
   primary(): NodeId | null;
   /** Whether a session has paused the guest, which keeps QEMU from reading its taps. */
@@ -224,6 +226,8 @@ export class Readiness {
       LOG_VOLUME_FULL: log === 'full' || writer === 'full',
       CHECKPOINT_OVERDUE: this.pendingCheckpoint.ms >= this.options.checkpointMs,
       CHECKPOINT_UNLOADABLE: this.ports.checkpoints.hasFailed,
+      ADOPTION_BLOCKED: this.ports.adoption.obstacle !== null,
+      TPM_LOST: this.ports.guest?.hasLostTpm === true,
     };
     return memberFaults.filter((fault) => holds[fault]);
   }

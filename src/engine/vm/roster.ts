@@ -11,7 +11,7 @@ import type { LoggedEntry } from '../../guest/bootable-set.js';
 import { Holders } from '../../guest/holders.js';
 import { hasMember, InSyncSet, maskOf } from '../../guest/in-sync.js';
 import { majorityOf } from '../../guest/protection.js';
-import { failoverRank } from '../../guest/rank.js';
+import { failoverRank, isInSync } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { decideSuccession } from '../../guest/succession.js';
 import type { Succession } from '../../guest/succession.js';
@@ -220,6 +220,22 @@ export class Roster {
 /** Returns the other members that are eligible for an immediate failover. */
 export function successors({ others }: Survey): RankedMember[] {
   return others.filter(({ rank }) => rank === 'eligible');
+}
+
+/** The members that are no witnesses. */
+export function serversOf({ members }: Survey): NodeId[] {
+  return members.filter(({ witness }) => !witness).map(({ node }) => node);
+}
+
+export function inSyncOf(members: readonly RankedMember[]): NodeId[] {
+  return members.filter(isInSync).map(({ node }) => node);
+}
+
+/** Returns the other members that could continue the VM if this host died now, and are not about to stop. */
+export function stayingInSync({ others }: Survey): NodeId[] {
+  const stays = ({ report }: RankedMember): boolean =>
+    report?.departing === false && !report.faults.includes('CHECKPOINT_UNLOADABLE');
+  return inSyncOf(others.filter(stays));
 }
 
 /** Whether the local guest is the VM, provided that this replica leads. */

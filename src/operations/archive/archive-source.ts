@@ -1,5 +1,12 @@
 /** Which replica a backup reads, and how its disks come to hold every write that the guest has flushed. */
-import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
+import {
+  hasReadyGuest,
+  hasRunningGuest,
+  isLegacy,
+  isRunning,
+  memberIn,
+  verdictOf,
+} from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { statusOf } from '../../hosts/open-cluster.js';
@@ -43,7 +50,7 @@ export function runningPrimary(rows: readonly StatusRow[]): ReplicaStatus {
 /** `name`, else a backup that protection does not need, else the primary. Errors: BACKUP_REFUSED. */
 export function chooseSource(rows: readonly StatusRow[], name: string | null): ReplicaStatus {
   if (name !== null) {
-    const named = answered(rows).find(({ node, guest }) => node === name && guest.state === 'ready');
+    const named = answered(rows).find((row) => row.node === name && hasRunningGuest(row));
     if (named === undefined) throw new FalconError('BACKUP_REFUSED', `${name} has no ready guest`);
     return named;
   }
@@ -114,7 +121,7 @@ export function requireUntouched({ guest: before }: ReplicaStatus, status: Repli
   const { node, guest } = status;
   if (guest.syncOp !== before.syncOp || receives(status))
     throw new SourceLostError(`${node} received a checkpoint during the backup`);
-  if (guest.state !== 'ready' || guest.epoch !== before.epoch || guest.pid !== before.pid)
+  if (!hasRunningGuest({ guest }) || guest.epoch !== before.epoch || guest.pid !== before.pid)
     throw new SourceLostError(`the guest of ${node} stopped during the backup`);
 }
 

@@ -18,6 +18,9 @@ export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
     "a disk request or the guest's swtpm hangs, or QEMU was stopped through its monitor; see its qemu.log",
   CHECKPOINT_UNLOADABLE:
     'its log has the reason (journalctl -u falcond@CLUSTER, or falcond.log). Falcon resyncs it; if that fails on all backups, run falcon reboot',
+  ADOPTION_BLOCKED:
+    'falcon health has the cause. falcon discard --force ends the guest, whose memory is then lost',
+  TPM_LOST: 'Falcon replaces the guest once another member serves; if none can, run falcon reboot',
   LOG_LAGGING:
     "its replication link or its log's disk is too slow for the VM's input; it counts again once it has caught up",
   PEER_LINK_DOWN: "check the host's NIC, switch port and firewall on the replication network",

@@ -39,6 +39,7 @@ import { replaceFile, syncDirectory } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { userOf } from '../../lib/processes.js';
 import { renameAside } from '../../lib/rename-aside.js';
+import { waitUntil } from '../../lib/time.js';
 import { libvirtTpmFile, swtpmFileOf } from '../../lib/tpm-state.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { retireHost } from '../lifecycle/retire.js';
@@ -47,6 +48,7 @@ import { shutDownGuest } from '../lifecycle/vm-power.js';
 import { removeMember } from '../members/member-remove.js';
 import { openWhereItIs } from '../moved.js';
 import { nameOfVm } from '../known-vms.js';
+import { serves } from '../observe/survival.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
 import { refuseObstacles } from '../create/findings.js';
@@ -98,6 +100,7 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
       const job = { libvirt, cluster, node: here[0]!, release: earlier, output };
       if (earlier.step === 'released' || !(await continuesHere(job, ['running', 'paused'])))
         return await finish(job);
+      await awaitService(cluster);
     }
     const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
@@ -218,12 +221,20 @@ async function continuesHere(job: Job, states: readonly string[]): Promise<boole
   } finally {
     monitor.close();
   }
+  // The daemon may have died meanwhile. The next one adopts the guest when the handover record is gone.
+  await cluster.host(node.name).start();
   await cluster.host(node.name).ask('allow-migration', { allow: false });
   if ((await settledState(job)) !== 'off') await new Domain(job.libvirt, release.uuid).run('destroy');
   for (const { from, to } of release.links) if (inodeOf(to) === statSync(from).ino) rmSync(to);
   removeHandover(cluster, node);
   removeApproval(cluster);
   return true;
+}
+
+/** For a limited time, since a daemon that has just been started has to adopt the guest first. */
+async function awaitService(cluster: OpenCluster): Promise<void> {
+  const { primaryWaitMs: timeoutMs, pollMs: everyMs } = boundsOf(cluster);
+  await waitUntil(async () => serves(await fetchAll(cluster)), { timeoutMs, everyMs });
 }
 
 /** A restore goes on after the command that asked for it. */

@@ -1,4 +1,5 @@
 /** Ending the VM's wait for members that may have its newest state. Their state is discarded. */
+import { hasRunningGuest } from '../../api/admin/protection.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -35,7 +36,7 @@ export async function forceBoot(
   const primary = primaryOf(rows);
   const [leader, awaited] = awaitedBy(primary);
   const source = answered(rows).find((row) => row.node === from);
-  const fromDisks = source?.disks != null && source.guest.state !== 'ready';
+  const fromDisks = source?.disks != null && !hasRunningGuest(source);
   const behind = primary?.bootWait?.guest === 'behind' && !fromDisks;
   const given = awaited.filter(({ name }) => node === null || name === node);
   if (given.length === 0) throw new FalconError('BOOT_REFUSED', `the VM does not wait for ${node}`);
@@ -77,7 +78,7 @@ function lossLines(given: readonly AwaitedMember[], rows: readonly StatusRow[]):
 
 /** What there is to go on with. Errors: BOOT_REFUSED if `from` has no whole guest. */
 function guestLines(from: string | null, rows: readonly StatusRow[]): string[] {
-  const whole = answered(rows).filter(({ guest }) => guest.state === 'ready');
+  const whole = answered(rows).filter(hasRunningGuest);
   if (from !== null && !whole.some(({ node }) => node === from))
     throw new FalconError('BOOT_REFUSED', `${from} has no reachable guest with a consistent state`);
   return whole

@@ -1,6 +1,6 @@
 /** The planned stop of one replica, while the others keep the VM running. */
 import { refuseElsewhere } from '../../api/host/claim.js';
-import { nodePaths } from '../../api/directory/cluster.js';
+import { endOrphan } from '../../api/host/end-orphan.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -10,7 +10,6 @@ import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
-import { endGuestProcesses } from '../../lib/guest-processes.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';
@@ -136,5 +135,5 @@ export async function endStaleGuest(place: OpenCluster, node: string): Promise<v
   if ((await place.host(node).fate()).orphan !== true) return;
   const primary = primaryOf(await fetchAll(place, node));
   if (primary !== null && verdictOf(primary).serving)
-    await endGuestProcesses(nodePaths(place.directory, node).vmSocket, node);
+    await endOrphan(place.directory, node, { cause: 'stale', view: primary.view });
 }

@@ -33,6 +33,7 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
     await stopDaemons(
       { directory, config: { ...config, nodes: [...config.nodes, node] } },
       [node],
+      { cause: 'order', order: 'remove' },
       output.say,
     );
     if (node.netns !== null) await runHostScript(repositoryRoot, 'remove', directory, node.name);

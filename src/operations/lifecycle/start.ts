@@ -125,7 +125,8 @@ async function serve(
   } catch (error) {
     // In the foreground, the replicas always end with the command.
     if (error instanceof StillStartingError && !foreground) throw error;
-    await undoStart(started.place, nodesOf(started), adopts, output.say);
+    if (foreground && !adopts) await takeBack(started.place, nodesOf(started), output.say);
+    else await undoStart(started.place, nodesOf(started), { adopts, error }, output.say);
     throw error instanceof StillStartingError ? error.whenStopped : error;
   }
   if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);

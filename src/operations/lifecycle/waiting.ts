@@ -1,7 +1,8 @@
 /** Waiting until a cluster serves, or until one replica is a full copy, with a word about how far it is now and then. */
 import type { NodeConfig } from '../../api/config/config.js';
-import { hasReadyGuest, memberIn, verdictOf } from '../../api/admin/protection.js';
+import { hasReadyGuest, hasRunningGuest, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -52,6 +53,7 @@ export async function waitForService(
   const limitMs =
     boundsOf(place).primaryWaitMs + (vm.kind === 'qemu' ? vm.readyTimeoutMs + vm.quorumReadyWaitMs : 0);
   let end = monotonicMs() + limitMs;
+  let readyAt: number | null = null;
   const progress = new Progress(output, interrupt);
   for (;;) {
     interrupt.check();
@@ -59,7 +61,9 @@ export async function waitForService(
     const primary = primaryOf(rows);
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
-    if (open && primary.starting !== true && (!byPort || (await portAnswers(place.config)))) {
+    const booting = open && isBooting(place, rows, primary, readyAt);
+    if (open && primary.guest.starting !== true) readyAt ??= monotonicMs();
+    if (open && !booting && primary.starting !== true && (!byPort || (await portAnswers(place.config)))) {
       const [name, role] = [nameOfVm(place), `${primary.node} is primary`];
       const text =
         vm.kind === 'qemu' && vm.ready === 'started'
@@ -75,16 +79,34 @@ export async function waitForService(
     // The VM serves, and the primary limits the wait for the initial sync (`timeouts.initialSyncMs`).
     if (open && primary.starting === true) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
     const isSilent = open && primary.starting !== true && vm.kind === 'qemu';
-    const silence = isSilent ? `the VM runs, port ${vm.port} does not answer` : null;
+    const silence = isSilent ? silenceText(vm, booting) : null;
     if (monotonicMs() >= end) {
       const detail = `not serving after ${Math.round(limitMs / 1000)} s: ${silence ?? details(rows)}`;
       const runs = isSilent || primary?.guest.state === 'booting';
-      const hasDisks = vm.kind === 'qemu' && vm.disks.length > 0;
-      throw runs && hasDisks ? new StillStartingError(detail) : new FalconError('START_FAILED', detail);
+      throw runs ? new StillStartingError(detail) : new FalconError('START_FAILED', detail);
     }
-    progress.report(silence ?? startStatus(primary));
+    progress.report(
+      booting && isSilent ? `booting the VM on ${primary.node}` : (silence ?? startStatus(primary)),
+    );
     await interrupt.pause(boundsOf(place).pollMs);
   }
+}
+
+/** Whether `vm.ready` has yet to hold. Guests that boot on the backups get `vm.quorumReadyWaitMs` from `readyAt`. */
+function isBooting(
+  { config: { vm } }: OpenCluster,
+  rows: readonly StatusRow[],
+  primary: ReplicaStatus,
+  readyAt: number | null,
+): boolean {
+  if (primary.guest.starting === true) return true;
+  const isLate = vm.kind !== 'qemu' || monotonicMs() >= (readyAt ?? Infinity) + vm.quorumReadyWaitMs;
+  return !isLate && answered(rows).some(({ guest }) => guest.starting === true && guest.syncOp === 0);
+}
+
+function silenceText({ port, ready }: QemuVmConfig, booting: boolean): string {
+  if (!booting) return `the VM runs, port ${port} does not answer`;
+  return `GUEST_NOT_READY: the VM runs, ${ready === 'agent' ? 'its guest agent does not respond' : 'and is not ready'}`;
 }
 
 /** Waits until one replica is a full copy. Errors: START_FAILED with what it waits for, INTERRUPTED. */
@@ -158,7 +180,7 @@ function rejoined(node: NodeConfig, own: ReplicaStatus, primary: ReplicaStatus |
   if (own.primary === null || !member.votes) return null;
   if (!node.vm) return 'it votes and stores';
   if (isPoweredOff([primary ?? own])) return 'the VM is stopped';
-  if (own.guest.state !== 'ready' || !hasReadyGuest(member)) return null;
+  if (!hasRunningGuest(own) || !hasReadyGuest(member)) return null;
   return own.guest.syncOp > 0 ? 'its guest is synced' : 'its guest was booted';
 }
 
@@ -195,7 +217,8 @@ function fillText(rows: readonly StatusRow[], node: string): string {
 
 function startStatus(primary: ReplicaStatus | null): StepStatus {
   if (primary === null) return 'electing a primary';
-  if (primary.guest.state === 'booting') return `booting the VM on ${primary.node}`;
+  if (primary.guest.state === 'booting' && !hasRunningGuest(primary))
+    return `booting the VM on ${primary.node}`;
   return syncStatus(primary) ?? 'waiting for the other hosts';
 }
 

@@ -2,6 +2,7 @@
 import { refuseElsewhere } from '../../api/host/claim.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { healthStateOf } from '../../api/admin/health.js';
+import { lastStartOrStop } from '../../api/admin/events.js';
 import type { HealthState } from '../../api/admin/health.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
@@ -15,6 +16,7 @@ import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
+import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
@@ -36,13 +38,38 @@ export interface Health {
 
 type Member = MemberVerdict<string>;
 
+const notReadyTexts = {
+  agent: 'the guest agent does not respond, so backups are only crash-consistent',
+  service: 'the guest has not reported that it is ready (vm.ready)',
+} as const;
+
 /** Like `UNPROTECTED: h3 is unreachable. Run: falcon up /srv/db --node h3`. */
 export function healthLine({ state, reason, remedy }: Health): string {
   return oneLine(`${state}: ${reason}${remedy === null ? '' : `. Run: ${remedy}`}`);
 }
 
-/** As `healthOf`. If no replica responds, it asks their hosts why. Errors: CLUSTER_ELSEWHERE. */
+/** As `healthOf`. It also asks the hosts of replicas that do not respond. Errors: CLUSTER_ELSEWHERE. */
 export async function checkHealth(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
+  const health = await judge(cluster, rows);
+  if (health.state !== 'DOWN' && health.state !== 'STOPPED') return health;
+  const texts = (await Promise.all(rows.map((row) => orphanTexts(cluster, row)))).flat();
+  if (texts.length === 0) return health;
+  const reason = [health.state === 'DOWN' ? health.reason : 'the VM is paused', ...texts].join('; ');
+  return { ...health, state: 'DOWN', reason };
+}
+
+async function orphanTexts(cluster: OpenCluster, row: StatusRow): Promise<string[]> {
+  if (!('error' in row) || row.error.code !== 'DAEMON_UNREACHABLE') return [];
+  const fate = await cluster
+    .host(row.node)
+    .fate()
+    .catch(() => null);
+  if (fate?.orphan !== true) return [];
+  const why = `it waits for its daemon${fate.ended === null ? '' : `, which has ended: ${fate.ended}`}`;
+  return [pausedGuestText(cluster.directory, row.node, why)];
+}
+
+async function judge(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
   if (answered(rows).length > 0) return healthOf(cluster, rows, await verdictBearer(cluster, rows));
   if (!hasMachines(cluster)) refuseElsewhere(cluster);
   const fates = await Promise.all(rows.map((row) => fateOf(cluster, row)));
@@ -84,6 +111,8 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     state: healthStateOf(verdict),
     reason: [
       reason,
+      ...blockedGuestTexts(place.directory, rows, verdict),
+      verdict.notReady && notReadyTexts[verdict.notReady],
       resyncText(primary),
       ...weakSettings,
       ...deadPaths,
@@ -110,7 +139,7 @@ async function fateOf(cluster: OpenCluster, row: StatusRow): Promise<'stopped' |
   const host = cluster.host(row.node);
   const { running } = await host.fate().catch(() => ({ running: true }));
   if (running) return 'unknown';
-  const last = (await host.journal().catch(() => [])).at(-1);
+  const last = lastStartOrStop(await host.journal().catch(() => []));
   return last?.decision === 'stop' && last.severity === 'corrected' ? 'stopped' : 'absent';
 }
 
@@ -123,7 +152,11 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
     return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
   }
   const cause = `no host serves: electing a primary needs ${majorityOf(rows.length)} of the ${rows.length} members${because(away)}`;
-  const reason = [cause, ...slowdownTexts(answered(rows))].join('; ');
+  const reason = [
+    cause,
+    ...blockedGuestTexts(place.directory, rows, null),
+    ...slowdownTexts(answered(rows)),
+  ].join('; ');
   return { state: 'DOWN', reason, remedy: repair(place, rows, away) ?? watch(place) };
 }
 
@@ -148,7 +181,7 @@ function electionsText(rows: readonly StatusRow[], { detection }: ReplicaStatus)
 
 function outageText(what: string, primary: ReplicaStatus, { outage, members }: Verdict<string>): string {
   if (outage === 'stopped')
-    return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down' : 'powered itself off'}`;
+    return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down, or for its host' : 'powered itself off'}`;
   if (outage === 'held')
     return `output is held until a backup is in sync (output.whenUnprotected)${because(members)}`;
   if (outage === 'booting') return `${what} is starting${because(members)}`;

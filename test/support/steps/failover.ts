@@ -87,7 +87,10 @@ export const allDaemonsDie: Step = async (t, bed) => {
   alone.stop();
   await alone.status;
   t.notOk(hasEnded(guest.pid!), 'an interrupted start leaves the guest that it found');
-  t.match(await cluster.up(), { status: 0 });
+  const repair = hang(guest.pid!);
+  t.match(await cluster.up('--no-wait'), { status: 0 });
+  await bed.expectHealth(t, new RegExp(`ADOPTION_BLOCKED[^]*falcon discard \\S+ --node ${node} --force`));
+  repair();
   await bed.expectServed(t);
   t.equal((await bed.protected()).guest.pid, guest.pid, 'the same QEMU serves');
 };
