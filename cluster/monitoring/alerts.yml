@@ -45,6 +45,15 @@ groups:
           summary: '{{ $labels.vm }} tolerates fewer host failures than designed.'
           remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
 
+      - alert: FalconDisksDiffer
+        expr: max by (vm) (falcon_disks_differ) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The disks of the replicas of {{ $labels.vm }} differ.'
+          remedy: falcon verify /var/lib/falcon/{{ $labels.vm }} --disks
+
       - alert: FalconMemberFaulty
         expr: max by (vm, member) (falcon_member_standing{standing=~"faulty|incompatible"}) == 1
         for: 5m

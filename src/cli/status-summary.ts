@@ -96,9 +96,11 @@ function guestCell({ guest }: ReplicaStatus): string {
 
 function problemOf(
   { node, standing, votes, reason }: MemberVerdict<string>,
-  { sync }: ReplicaStatus,
+  { sync, protection }: ReplicaStatus,
 ): string {
   if (reason !== undefined) return `${reason.code}: ${reason.detail}`;
+  if (protection?.disksDiffer?.includes(node) === true)
+    return "DISKS_DIFFER: its disks differ from the primary's";
   if (standing === 'syncing' && sync.active?.peer === node) return `syncing${progressText(sync.active)}`;
   return problemTexts[standing] ?? (votes ? '-' : 'it does not follow the log');
 }

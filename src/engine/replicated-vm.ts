@@ -7,6 +7,7 @@ import type { Cause } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { ProtectionWatch } from '../guest/announcements.js';
 import { bootModes } from '../guest/boot-policy.js';
+import { areKnownToDiffer, withDiskDifferences } from '../guest/disk-differences.js';
 import type { EndReason } from '../guest/disruptions.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
@@ -26,7 +27,7 @@ import type { GuestKeeper } from './vm/guest-keeper.js';
 import type { GuestQueue } from './vm/guest-queue.js';
 import { clusterOf } from './vm/health-facts.js';
 import { hasImageRoom } from './vm/readiness.js';
-import { isHere, successors } from './vm/roster.js';
+import { isHere, serversOf, successors } from './vm/roster.js';
 import type { Roster, Survey } from './vm/roster.js';
 import type { SharedRecord } from './members/shared-record.js';
 import type { SessionDriver } from './sessions/driver.js';
@@ -476,7 +477,13 @@ export class ReplicatedVm {
     const { view, primary } = this.ports.consensus();
     const holdsBack = planned.tick(now, survey, guestIsVm && roster.inSync.synchronised, backups.proposed);
     const leads = guestIsVm && !this.ports.isTransferringLeadership();
-    backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
+    const { schedule } = this.parts.record.current;
+    const differing = survey.others
+      .filter(
+        ({ node, report }) => report?.disks === 'whole' && areKnownToDiffer(survey.own.node, node, schedule),
+      )
+      .map(({ node }) => node);
+    backups.tick({ now, view, primary, leads, holdsBack, differing, progress, survey });
   }
 
   /**
@@ -586,7 +593,13 @@ export class ReplicatedVm {
   private verdictOf(leading: LeadingFacts | null): Verdict<NodeId> | null {
     if (leading === null) return null;
     const transition = this.parts.memberChanges.transition(leading.progress);
-    return this.parts.backups.verdict(leading, this.parts.power.desired(leading.view), transition);
+    const verdict = this.parts.backups.verdict(leading, this.parts.power.desired(leading.view), transition);
+    return withDiskDifferences(
+      verdict,
+      this.options.core.self,
+      serversOf(leading.survey),
+      this.parts.record.current.schedule,
+    );
   }
 
   private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {

@@ -246,5 +246,7 @@ export interface TransferFacts {
   readonly sourceless?: boolean;
   /** No new checkpoint may begin, because leadership is about to move. */
   readonly holdsBack: boolean;
+  /** As in SourceFacts. */
+  readonly differing?: readonly NodeId[];
   readonly peers: readonly PeerFacts[];
 }

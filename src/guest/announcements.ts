@@ -16,6 +16,7 @@ export class ProtectionWatch {
   private readonly settleMs: Milliseconds;
   /** The protection level announced last; null: none since this replica became primary or the VM started. */
   private announced: ProtectionLevel | null = null;
+  private disksDiffered = false;
   private quietUntil: Milliseconds = Infinity;
 
   /**
@@ -41,7 +42,9 @@ export class ProtectionWatch {
     const settled = verdict !== null && verdict.outage !== 'failover' && this.announced !== null;
     if (level !== 'protected' && !settled && now < this.quietUntil) return null;
     this.quietUntil = now + this.settleMs;
-    if (level === this.announced) return null;
+    const disksDiffer = verdict?.disksDiffer !== undefined;
+    if (level === this.announced && (this.disksDiffered || !disksDiffer)) return null;
+    this.disksDiffered = disksDiffer;
     this.announced = level;
     return { type: level, verdict };
   }

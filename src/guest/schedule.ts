@@ -5,6 +5,7 @@
 import { bounds } from '../lib/bounds.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
+import type { DiskDifferences } from './disk-differences.js';
 
 /**
  * The version of a replicated setting. The one from the later view wins, and within a view the one with the
@@ -38,7 +39,7 @@ export function fitsDays(everyMs: number): boolean {
   return dayMs % everyMs === 0 || everyMs % dayMs === 0;
 }
 
-export interface ScheduleOrder extends Ordered {
+export interface ScheduleOrder extends Ordered, DiskDifferences {
   /** null: scheduled backups are off. */
   readonly schedule: Schedule | null;
   /** When backups to this repository began. */
@@ -48,8 +49,6 @@ export interface ScheduleOrder extends Ordered {
    * because older members pass on no new field elsewhere in the record.
    */
   readonly diskDamageAt?: number;
-  /** A check has found that the members' disks differ, and none has found them all equal since. */
-  readonly disksDiffer?: boolean;
 }
 
 /**
@@ -147,6 +146,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     schedule,
     diskDamageAt = 0,
     disksDiffer = false,
+    diskGroups = [],
   } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
   const {
     everyMs,
@@ -163,6 +163,8 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     areTexts([target, repository]);
   return (
     typeof disksDiffer === 'boolean' &&
+    Array.isArray(diskGroups) &&
+    areCounts(diskGroups) &&
     areTimes([since, diskDamageAt]) &&
     areCounts([view, count]) &&
     (schedule === null || isSchedule)

@@ -44,7 +44,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   DESTROY_REFUSED:
     'Nothing was removed. Remove the obstacle that the detail names, and run `falcon destroy` again.',
   DISKS_DIFFER:
-    'Make the replica that you trust the primary with `falcon transfer-leader`, then run `falcon sync --whole` for each other one.',
+    'To find out which replica is right, look for I/O errors on each host, and verify the data in the guest with each as primary. ' +
+    'Make that one the primary with `falcon transfer-leader`, then run `falcon sync --whole` for each other one.',
   STORAGE_FAILED: "Check the volume's free space, its mount and the host's kernel log.",
   DISK_FAILED:
     "Check the [disk's](../concepts/disks.md) path, size, free space and I/O errors on the host that reports it.",

@@ -52,6 +52,11 @@ const protection: readonly Metric[] = [
     'Hosts that may fail when all members are healthy. Primary only.',
     ({ status }) => status.protection?.designed,
   ),
+  gauge(
+    'falcon_disks_differ',
+    "1 from a check that finds the members' disks different until their repair. Primary only.",
+    ({ status }) => status.protection && Number(status.protection.disksDiffer !== undefined),
+  ),
   gauge('falcon_member_standing', '1 for the standing of each member. Primary only.', ({ status }) =>
     status.protection?.members.flatMap(({ node, standing }) =>
       oneHot('standing', Object.keys(standings), standing, { member: node }),

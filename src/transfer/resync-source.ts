@@ -254,7 +254,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
     if (this.reason === 'checked' && !knowsChanges) return this.end(whyChangesUnknown);
-    if (this.host.differing.has(this.peer) && !knowsChanges && this.reason !== 'mended')
+    const { differing, facts } = this.host;
+    const differs = differing.has(this.peer) || facts.differing?.includes(this.peer) === true;
+    if (differs && !knowsChanges && this.reason !== 'mended')
       return this.end(`${whyDisksDiffer}, and no operator has chosen the correct ones`);
     this.phase = 'copying';
     this.based = based;

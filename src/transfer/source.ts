@@ -117,7 +117,7 @@ export class TransferSource implements ResyncHost {
       this.queue.beginView();
     }
     this.facts = facts;
-    // A backup's disks are resynced from the primary's, so the differences that were found no longer apply.
+    // From here on the cluster record has them, or another primary has repaired them.
     if (facts.follows) this.differing.clear();
     this.sessions.find((one) => one instanceof VerifySource)?.tick();
     this.startOnFirstLane();

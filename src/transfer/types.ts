@@ -208,6 +208,8 @@ export interface SourceFacts {
   readonly suspected?: boolean;
   /** Another replica leads. */
   readonly follows?: boolean;
+  /** The members whose intact disks differ from this host's, by the cluster record. */
+  readonly differing?: readonly NodeId[];
   readonly peers: readonly PeerFacts[];
 }
 

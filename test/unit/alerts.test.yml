@@ -91,6 +91,23 @@ tests:
         eval_time: 2m
         exp_alerts: []
 
+  - name: disks that differ are critical until they are repaired
+    interval: 15s
+    input_series:
+      - series: 'falcon_disks_differ{vm="db",replica="h1"}'
+        values: 1x7 0x4
+    alert_rule_test:
+      - alertname: FalconDisksDiffer
+        eval_time: 1m30s
+        exp_alerts:
+          - exp_labels: { vm: db, severity: critical }
+            exp_annotations:
+              summary: 'The disks of the replicas of db differ.'
+              remedy: falcon verify /var/lib/falcon/db --disks
+      - alertname: FalconDisksDiffer
+        eval_time: 2m15s
+        exp_alerts: []
+
   - name: a faulty member warns, and a spare that is out of sync does not
     interval: 15s
     input_series:

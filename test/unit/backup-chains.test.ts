@@ -29,6 +29,7 @@ function primary(): ReplicaEngine {
       record: { current, commit },
       admin: { status: { diskNote: {} }, disksFoundEqual: () => undefined },
       verdict: () => null,
+      roster: { survey: () => ({ own: { node: 0 }, members: [{ node: 0 }, { node: 1 }] }) },
       sync: async (_node: number, reason: string) => ({ reason, ok: reason === 'checked', why: '', damage }),
     },
   } as unknown as ReplicaEngine;

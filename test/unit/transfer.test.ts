@@ -529,9 +529,9 @@ void t.test('a disk that may be the right one is not written over', (t) => {
   const out: SessionEffect[] = [];
   let session = 0;
   let now = 1;
-  const tick = (able: boolean, whole: boolean): void => {
+  const tick = (able: boolean, whole: boolean, differing: number[] = []): void => {
     const peers = [{ node: 1, reachable: true, running: true, upToDate: whole, ...plainPeer, syncOp: 17 }];
-    source.step({ type: 'tick', now: (now += 10_000), view: 1, canBeSource: able, peers }, out);
+    source.step({ type: 'tick', now: (now += 10_000), view: 1, canBeSource: able, differing, peers }, out);
   };
   /** Why the session ends at once; undefined: it goes on. */
   const accepted = (based: boolean): string | undefined => {
@@ -542,6 +542,8 @@ void t.test('a disk that may be the right one is not written over', (t) => {
     source.step({ type: 'mail', now, from: 1, message }, out);
     return out.find((effect) => effect.type === 'record')?.record.why;
   };
+  tick(true, false, [1]);
+  t.match(accepted(false), /no operator has chosen/, 'the cluster record keeps a finding for every primary');
   tick(true, true);
   source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
   tick(true, true);

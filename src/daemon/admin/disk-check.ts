@@ -8,7 +8,7 @@ import { FalconError } from '../../lib/errors.js';
 import { pageBytes } from '../../transfer/device-state.js';
 import { whyDisksDiffer, whyChangesUnknown } from '../../transfer/resync-source.js';
 import type { DiskDamage, TransferRecord } from '../../transfer/types.js';
-import { endArchiveChains } from '../archive/chains.js';
+import { noteComparison } from '../archive/chains.js';
 import { copyFor, givenUp } from './requests.js';
 
 /** Errors: VERIFY_REFUSED, VERIFY_ABANDONED, LEADERSHIP_LOST, CHANGE_REFUSED. */
@@ -31,15 +31,18 @@ export async function checkDisks(
     const record = await copyFor('checked', engine, node, from);
     refuseTrouble(record, source, target);
     if (record.damage.pages > 0 && found.every(({ pages }) => pages === 0))
-      await endArchiveChains(engine, { disksDiffer: true });
+      await noteComparison(engine, node, 'different');
     found.push(record.damage);
     durationMs += record.durationMs;
     from = record.damage.next;
   } while (from !== 0);
+  const pages = found.reduce((sum, one) => sum + one.pages, 0);
+  if (pages === 0 && engine.vm.verdict()?.disksDiffer?.includes(node) === true)
+    await noteComparison(engine, node, 'equal');
   return {
     source,
     target,
-    pages: found.reduce((sum, { pages }) => sum + pages, 0),
+    pages,
     first: found.flatMap(({ first }) =>
       first.map(({ disk, page }) => ({ disk: disks[disk]?.name ?? '', byte: page * pageBytes })),
     ),

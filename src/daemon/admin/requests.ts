@@ -14,7 +14,7 @@ import { monotonicMs, sleep, waitUntil } from '../../lib/time.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import { whyNoLongerSource } from '../../transfer/session.js';
 import type { TransferRecord } from '../../transfer/types.js';
-import { endArchiveChains } from '../archive/chains.js';
+import { endArchiveChains, noteComparison } from '../archive/chains.js';
 import { demandDone } from '../state/cluster-record.js';
 import { MemberNames } from '../member-names.js';
 import { transferWithRetries } from './repeated-transfer.js';
@@ -118,7 +118,7 @@ export async function sync(
   if (params.whole) await endArchiveChains(engine);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.vm.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
-  if (params.whole) await endArchiveChains(engine);
+  if (params.whole) await noteComparison(engine, node, 'equal');
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
 }
 

@@ -5,6 +5,10 @@
  */
 import type { ChangeOutcome } from '../../engine/members/shared-record.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
+import type { NodeId } from '../../consensus/types.js';
+import { serversOf } from '../../engine/vm/roster.js';
+import { afterComparison, noDifferences } from '../../guest/disk-differences.js';
+import type { DiskDifferences } from '../../guest/disk-differences.js';
 import { bounds } from '../../lib/bounds.js';
 import { waitUntil } from '../../lib/time.js';
 import { demandDone } from '../state/cluster-record.js';
@@ -12,7 +16,7 @@ import { demandDone } from '../state/cluster-record.js';
 /** On the primary. Errors: CHANGE_REFUSED, LEADERSHIP_LOST. */
 export async function endArchiveChains(
   engine: ReplicaEngine,
-  found: { readonly disksDiffer?: boolean } = {},
+  update: (known: DiskDifferences) => DiskDifferences = () => ({}),
 ): Promise<void> {
   const { record, admin } = engine.vm;
   if (admin.status.diskNote === null) return;
@@ -20,9 +24,9 @@ export async function endArchiveChains(
   const diskDamageAt = Math.max(Date.now(), (record.current.schedule?.diskDamageAt ?? 0) + 1);
   let outcome: ChangeOutcome = 'busy';
   const commit = async (): Promise<boolean> => {
-    const { schedule = null, since = 0, count = 0, disksDiffer = false } = record.current.schedule ?? {};
+    const known = record.current.schedule ?? { schedule: null, since: 0, count: 0, disksDiffer: false };
     outcome = await record.commit(
-      { schedule: { view, count: count + 1, schedule, since, diskDamageAt, disksDiffer, ...found } },
+      { schedule: { ...known, view, count: known.count + 1, diskDamageAt, ...update(known) } },
       view,
     );
     return outcome !== 'busy';
@@ -32,10 +36,21 @@ export async function endArchiveChains(
   if (record.current.schedule?.diskDamageAt !== diskDamageAt) demandDone(outcome, 'CHANGE_REFUSED');
 }
 
+/** On the primary, after a check or a full resync of `target`. Errors: those of endArchiveChains. */
+export function noteComparison(
+  engine: ReplicaEngine,
+  target: NodeId,
+  result: 'equal' | 'different',
+): Promise<void> {
+  const survey = engine.vm.roster.survey();
+  const comparison = { source: survey.own.node, target, equal: result === 'equal' };
+  return endArchiveChains(engine, (known) => afterComparison(known, comparison, serversOf(survey)));
+}
+
 /** A check has found the disks of all members equal. Errors: those of endArchiveChains. */
 export async function noteDisksEqual(engine: ReplicaEngine): Promise<void> {
   const { record, admin } = engine.vm;
   admin.disksFoundEqual();
   if (engine.role === 'primary' && record.current.schedule?.disksDiffer === true)
-    await endArchiveChains(engine, { disksDiffer: false });
+    await endArchiveChains(engine, () => noDifferences);
 }

@@ -56,7 +56,10 @@ function wording(
   }
 }
 
-function standings({ members, outage }: Verdict<NodeId>, names: readonly string[]): string {
-  const all = members.map(({ node, standing }) => `${names[node]} ${standing}`).join(', ');
-  return outage === null ? all : `${all}; not serving (${outage})`;
+function standings({ members, outage, disksDiffer }: Verdict<NodeId>, names: readonly string[]): string {
+  return [
+    members.map(({ node, standing }) => `${names[node]} ${standing}`).join(', '),
+    ...(disksDiffer ? [`DISKS_DIFFER on ${disksDiffer.map((node) => names[node]).join(', ')}`] : []),
+    ...(outage === null ? [] : [`not serving (${outage})`]),
+  ].join('; ');
 }

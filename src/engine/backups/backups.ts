@@ -67,6 +67,8 @@ interface TickFacts {
   readonly leads: boolean;
   /** No new checkpoint may begin, because leadership is about to move. */
   readonly holdsBack: boolean;
+  /** The members whose intact disks differ from this host's, by the cluster record. */
+  readonly differing: readonly NodeId[];
   readonly progress: PlaneProgress;
   readonly survey: Survey;
 }
@@ -106,7 +108,7 @@ export class Backups {
     for (const effect of effects) this.carryOut(effect);
   }
 
-  tick({ now, view, primary, leads, holdsBack, progress, survey }: TickFacts): void {
+  tick({ now, view, primary, leads, holdsBack, differing, progress, survey }: TickFacts): void {
     const { transfer, roster } = this.ports;
     const { core, whenUnprotected = 'serve' } = this.options;
     const targets = transfer.sessions.map(({ peer }) => peer);
@@ -121,7 +123,7 @@ export class Backups {
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const hasSuccessor = survey.members.some(isInSync);
     const sourceless = source != null && source.phase !== 'running' && !hasSuccessor;
-    transfer.tick({ view, primary, leads, sourceless, holdsBack, peers });
+    transfer.tick({ view, primary, leads, sourceless, holdsBack, differing, peers });
     if (this.core === null) return;
     const backups = peers.map((peer, at) => ({
       node: peer.node,

@@ -230,7 +230,7 @@ export class SessionDriver implements SessionContext {
         facts.holdsBack ? running : keeper.has('quiet') && responsive === true,
       )
       .map(({ node }) => node);
-    const { sourceless = false } = facts;
+    const { sourceless = false, differing = [] } = facts;
     this.step(this.cores.source, {
       type: 'tick',
       now,
@@ -241,6 +241,7 @@ export class SessionDriver implements SessionContext {
       spared,
       suspected,
       follows,
+      differing,
     });
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
     const work = this.exclusive;

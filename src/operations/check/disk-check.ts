@@ -41,7 +41,10 @@ export async function checkDisks(
   if (verdict.open.length > 0)
     throw new FalconError(
       'DISKS_DIFFER',
-      `Falcon cannot determine whether ${primary} or ${listed(verdict.open)} is right. Make the one that you trust primary (falcon transfer-leader), then resync the others (falcon sync --whole)`,
+      `Falcon cannot determine whether ${primary} or ${listed(verdict.open)} is right, so the VM is UNPROTECTED. ` +
+        "To find out, look for I/O errors in each host's kernel log and SMART data, and verify the data in the guest " +
+        '(btrfs scrub, debsums, pg_checksums) once with each as primary (falcon transfer-leader). ' +
+        'Then make the right one primary, and resync the others (falcon sync --whole)',
     );
   let leader = primary;
   const { damaged } = verdict;

@@ -111,6 +111,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     state: healthStateOf(verdict),
     reason: [
       reason,
+      ...(verdict.outage === null ? [] : diskTexts(verdict)),
       ...blockedGuestTexts(place.directory, rows, verdict),
       verdict.notReady && notReadyTexts[verdict.notReady],
       resyncText(primary),
@@ -162,12 +163,20 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
 
 function protectionText(what: string, verdict: Verdict<string>): string {
   const { tolerated, designed, members } = verdict;
+  if (verdict.disksDiffer !== undefined) return `${diskTexts(verdict).join()}${because(members)}`;
   if (members.length === 2) return `${what} has two members, and needs both${because(members)}`;
   if (designed === 0) return `${what} runs on one host only`;
   if (tolerated === 0 && verdict.membershipChanging) return `the membership is changing${because(members)}`;
   if (tolerated === 0) return faultsText(members) || 'no backup is eligible for failover';
   const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;
   return `${tolerates}${tolerated < designed ? ` instead of ${designed}` : ''}${because(concerns(verdict))}`;
+}
+
+function diskTexts({ disksDiffer }: Verdict<string>): string[] {
+  if (disksDiffer === undefined) return [];
+  return [
+    `DISKS_DIFFER: a check has found that the disks of ${listed(disksDiffer)} differ from the primary's`,
+  ];
 }
 
 /** null: there were few. A member that has restarted knows of fewer than the others. */
@@ -204,6 +213,9 @@ function remedyOf(place: ClusterPlace, rows: readonly StatusRow[], primary: Repl
   if (outage === 'stopped') return falconCommand('up', place.directory);
   if (outage === 'booting' || outage === 'failover') return watch(place);
   if (outage === 'blocked') return repair(place, rows, members) ?? watch(place);
+  if (outage === null && verdict.disksDiffer !== undefined)
+    // It repairs what it can, and otherwise says how to find out whose disk is right.
+    return repair(place, rows, concerns(verdict)) ?? falconCommand('verify', place.directory, '--disks');
   if (outage !== 'waiting') return repair(place, rows, concerns(verdict));
   // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.
   const away = members.filter(
