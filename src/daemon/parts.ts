@@ -299,7 +299,8 @@ export class Parts {
     const { engine, recorder, spoken, warn } = this;
     const { cluster, node, paths } = this.stored;
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
-    return new ArchiveScheduler({ engine, recorder, spoken, warn, ...own });
+    const notify = (event: EventRecord): void => this.notifier.notify(event);
+    return new ArchiveScheduler({ engine, recorder, notify, spoken, warn, ...own });
   }
 
   private makePlacement(): Placement | null {

@@ -7,6 +7,7 @@
  */
 import { join } from 'node:path';
 
+import type { EventRecord } from '../../api/admin/events.js';
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { AllowedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
 import { parseTarget } from '../../api/archive/target.js';
@@ -31,6 +32,8 @@ import type { Recorder } from '../observe/recorder.js';
 export interface SchedulerPorts {
   readonly engine: ReplicaEngine;
   readonly recorder: Pick<Recorder, 'record'>;
+  /** Runs `guard.notify`. */
+  readonly notify: (event: EventRecord) => void;
   /** The cluster's directory, this node, and its directory. */
   readonly directory: string;
   readonly node: string;
@@ -157,20 +160,23 @@ export class ArchiveScheduler {
   private ended(
     schedule: Schedule,
     { startedAt, view }: Pick<ArchiveRun, 'startedAt' | 'view'>,
-    { ok, detail, findings = this.lastRun(schedule)?.findings }: JobOutcome,
+    outcome: JobOutcome,
   ): void {
-    const { engine, recorder } = this.ports;
+    const { engine, recorder, notify } = this.ports;
+    const { ok, detail, findings = this.lastRun(schedule)?.findings } = outcome;
     const endedAt = Date.now();
     this.running = null;
     const summary = `the scheduled backup ${ok ? 'is stored' : 'has failed'}`;
-    recorder.record({
+    const failed = !ok || (outcome.findings?.damaged ?? 0) > 0;
+    const event = recorder.record({
       source: 'replica',
       event: 'backup',
       detail: summary,
       reason: detail,
-      failed: !ok,
+      failed,
       durationMs: endedAt - startedAt,
     });
+    if (failed) notify(event);
     // The next primary makes up for it.
     if (engine.role !== 'primary' || engine.core.status.view !== view) return;
     const count = (later(engine.vm.record.current.backupRun, this.outcome)?.count ?? 0) + 1;
