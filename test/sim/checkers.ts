@@ -9,6 +9,7 @@ import type { LogBase } from '../../src/wire/view-table.js';
 import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
 import { checkParts } from './engine-invariants.js';
 import { Histories } from './histories.js';
+import { NewestGuest } from './newest-guest.js';
 import { OutputRule } from './output-rule.js';
 import { PassiveChecker } from './passive-checker.js';
 import type { SimNode, World } from './world.js';
@@ -55,6 +56,7 @@ export class Checkers {
   private readonly checkedOp: number[];
   private readonly viewOf: number[];
   private readonly histories: Histories;
+  private readonly newest: NewestGuest;
   private readonly syncOf: number[];
   private lastAnswer = new Map<number, number>();
   /** The newest vm-boot that a guest was started by, and the one that each member's whole guest is of; 0: it has none. */
@@ -79,6 +81,7 @@ export class Checkers {
   constructor(world: World) {
     this.world = world;
     this.outputRule = world.options.release === 'immediate' ? null : new OutputRule(world);
+    this.newest = new NewestGuest(world, this.outputRule);
     this.passive = new PassiveChecker(world);
     this.checkedOp = world.nodes.map(() => 0);
     this.viewOf = world.nodes.map(() => 0);
@@ -99,6 +102,7 @@ export class Checkers {
 
   check(): void {
     this.oneOpenGate();
+    this.newest.check();
     this.noGuestGivenUp();
     for (const node of this.world.nodes) {
       if (!node.alive) continue;
@@ -148,6 +152,7 @@ export class Checkers {
   }
 
   private mayEnd(member: number): void {
+    this.newest.release(this.world.nodes[member]!);
     // It may have been given up before, and not know of that yet.
     const whole = this.wholeOf[member]!;
     if (whole !== 0) this.givenUp.set(member, whole);

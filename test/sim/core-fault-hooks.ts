@@ -9,7 +9,7 @@ import { coreFaults } from './core-faults.js';
 
 export const load: LoadHook = async (url, context, nextLoad) => {
   const loaded = await nextLoad(url, context);
-  if (!/\/src\/(guest|backups|health|engine)\//.test(url)) return loaded;
+  if (!/\/src\/(guest|backups|health|engine|adapters\/disks)\//.test(url)) return loaded;
   let source = typeof loaded.source === 'string' ? loaded.source : new TextDecoder().decode(loaded.source);
   const edits = coreFaults.flatMap((fault, index) =>
     [fault, ...(fault.also ? [fault.also] : [])].map((edit) => ({ ...edit, index })),

@@ -1,10 +1,11 @@
-/** Faults to plant in src/guest, each with the drill that exposes it and the checker that must catch it. */
+/** Faults to plant in the cores and the engine, each with the drill that exposes it and the checker that must catch it. */
 import type { Episode } from './drill-run.js';
+import { deployment } from './settings.js';
 import type { WorldOptions } from './world.js';
 
 export interface CoreFault {
   readonly name: string;
-  /** In src/guest, without its extension. */
+  /** The end of its path, without the extension. */
   readonly module: string;
   /** An expression that occurs once in the module, and the one that takes its place. */
   readonly right: string;
@@ -19,6 +20,7 @@ export interface CoreFault {
 
 const rollback = /no rollback: \d serves without \d+ of \d+ acknowledged records/;
 const outage = /lossless failover: \d tolerated hosts died, and clients are not served/;
+const endsNewest = /harm needs proof: \d ends the newest guest/;
 
 const passive = { backups: 'passive' } as const;
 
@@ -166,7 +168,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { evidence: 'a backup cannot load' },
     world: passive,
-    finds: /P17: .* cannot load its checkpoint, and counts/,
+    finds: /evidence of protection: .* cannot load its checkpoint, and counts/,
   },
   {
     name: 'a change of the devices waits for the next test',
@@ -175,7 +177,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'undefined',
     episode: { evidence: 'the guest loses a device' },
     world: passive,
-    finds: /P17: no backup can load the checkpoint, and the VM counts as protected/,
+    finds: /evidence of protection: no backup can load the checkpoint, and the VM counts as protected/,
   },
   {
     name: 'a lagging voter counts',
@@ -184,7 +186,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'new Map()',
     episode: { evidence: 'a voter lags' },
     world: { ...passive, witness: true },
-    finds: /P17: .* lags, and counts as a voter/,
+    finds: /evidence of protection: .* lags, and counts as a voter/,
   },
   {
     name: 'a voter counts again as soon as it has caught up',
@@ -193,7 +195,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'true',
     episode: { evidence: 'a voter lags' },
     world: { ...passive, witness: true },
-    finds: /P17: .* lags, and counts as a voter/,
+    finds: /evidence of protection: .* lags, and counts as a voter/,
   },
   {
     name: 'an overdue checkpoint is no fault',
@@ -202,7 +204,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { evidence: 'checkpoints hang' },
     world: passive,
-    finds: /P17: checkpoints hang, and the primary is not replaced/,
+    finds: /evidence of protection: checkpoints hang, and the primary is not replaced/,
   },
   {
     name: 'a VM whose output waits counts as serving',
@@ -211,7 +213,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { evidence: 'checkpoints hang' },
     world: passive,
-    finds: /P17: no client is answered, and the VM counts as serving/,
+    finds: /evidence of protection: no client is answered, and the VM counts as serving/,
   },
   {
     name: 'a VM without a LAN counts as serving',
@@ -220,7 +222,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { evidence: 'no host reaches the LAN' },
     world: passive,
-    finds: /P17: no client is answered, and the VM counts as serving/,
+    finds: /evidence of protection: no client is answered, and the VM counts as serving/,
   },
   {
     name: 'a successor is judged by its probes from before the fault',
@@ -229,7 +231,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'true',
     episode: { evidence: 'all volumes fill at once' },
     world: passive,
-    finds: /P17: .* on all hosts, and leadership has moved/,
+    finds: /evidence of protection: .* on all hosts, and leadership has moved/,
   },
   {
     name: "a successor's slow storage is ignored",
@@ -238,7 +240,7 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'true',
     episode: { evidence: 'all storage is slow' },
     world: passive,
-    finds: /P17: .* on all hosts, and leadership has moved/,
+    finds: /evidence of protection: .* on all hosts, and leadership has moved/,
   },
   {
     name: 'a guest is adopted although another has served since',
@@ -257,6 +259,102 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { daemons: 'all daemons crash' },
     world: passive,
+    finds: endsNewest,
+  },
+  {
+    name: "a host's shutdown obeys an objection to a planned transfer, and shuts the guest down",
+    module: 'departure-driver',
+    right: 'engine.transferLeadership(to)',
+    wrong: 'engine.plannedTransfer(to)',
+    also: { module: 'vm/roster', right: 'inSyncOf(others.filter(stays))', wrong: '[]' },
+    episode: { shutdown: 'the primary reboots beside a noted fault' },
+    world: deployment,
     finds: /lossless failover: the VM was booted/,
+  },
+  {
+    name: 'an error during the adoption ends the guest',
+    module: 'vm/adoption',
+    right: "{ type: 'blocked', detail: messageOf(error) }",
+    wrong: "{ type: 'dead', detail: messageOf(error) }",
+    episode: { daemons: 'the adoption fails for a while' },
+    world: deployment,
+    finds: endsNewest,
+  },
+  {
+    name: 'a start that fails ends the guest',
+    module: 'vm/adoption',
+    right: 'this.callbacks = callbacks',
+    wrong: '(this.callbacks = callbacks), this.tick(0)',
+    also: {
+      module: 'vm/adoption',
+      right: "outcome.type === 'blocked'",
+      wrong: "(outcome.type = 'dead'), false",
+    },
+    episode: { daemons: 'starts fail' },
+    world: deployment,
+    finds: endsNewest,
+  },
+  {
+    name: 'a QEMU that is slow to answer is ended',
+    module: 'vm/adoption',
+    right: "this.block('its QEMU does not respond')",
+    wrong: "keeper.end({ cause: 'dead', detail: 'timeout' })",
+    episode: { daemons: 'QEMU hangs during the adoption' },
+    world: deployment,
+    finds: endsNewest,
+  },
+  {
+    name: 'the reason for a press of the power button ends with its view',
+    module: 'vm/power',
+    right: 'stays && isOwn',
+    wrong: 'stays',
+    episode: { shutdown: 'the last server reboots during an election' },
+    world: deployment,
+    finds: /a VM that was shut down for its host stays off/,
+  },
+  {
+    name: 'a press of the power button without a majority is forgotten',
+    module: 'guest/core',
+    right: 'event.unrecorded',
+    wrong: 'false',
+    episode: { shutdown: 'the last server reboots without a majority' },
+    world: deployment,
+    finds: /a VM that was shut down for its host stays off/,
+  },
+  {
+    name: "an adoption revokes the backups' disks",
+    module: 'vm/adoption',
+    right: 'members.includes(this.options.core.self)',
+    wrong: 'false',
+    episode: { daemons: 'an adoption while output is held' },
+    world: { ...deployment, whenUnprotected: 'hold' },
+    finds: /an adoption revokes no disks/,
+  },
+  {
+    name: "a paused guest's images are not checked for edits",
+    module: 'disks/fingerprint',
+    right: 'orphan?.files === null',
+    wrong: 'orphan !== undefined',
+    episode: { daemons: 'an image is edited beside its paused guest' },
+    world: deployment,
+    finds: /an adoption hides an edit of the image|no rollback/,
+  },
+  {
+    name: 'input waits for the guest agent',
+    module: 'guest-keeper',
+    right: "this.send({ type: 'running', bootOp })",
+    wrong: 'undefined',
+    episode: { lasting: 'the guest agent is gone' },
+    world: deployment,
+    finds: /the VM does not boot after its reset/,
+  },
+  {
+    name: 'disks that differ count as protection',
+    module: 'disk-differences',
+    right: 'known.disksDiffer !== true',
+    wrong: 'true',
+    episode: { lasting: 'a check finds that the disks differ' },
+    world: deployment,
+    finds: /a bad result stays in the verdict/,
   },
 ];

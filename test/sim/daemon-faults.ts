@@ -1,10 +1,15 @@
 /** Daemons crash or are restarted, and their guests stay. Nothing here allows a boot: the same one must continue. */
+import { utimesSync } from 'node:fs';
+
+import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
+import { pagesOf } from './host-storage.js';
+import { bootTimes, limits } from './settings.js';
 import type { SimNode } from './world.js';
 
-function crash(drill: Drill, nodes: readonly SimNode[]): void {
+export function crash(drill: Drill, nodes: readonly SimNode[]): void {
   drill.fault();
   // The dirty log has ended with the daemon.
   drill.judge.expectIncremental(null);
@@ -74,12 +79,99 @@ async function staleOrphan(drill: Drill): Promise<void> {
   await startInTurn(drill);
 }
 
+/** Each start fails before the replica is online, as when another program has its port. */
+export async function failStarts(drill: Drill, node: SimNode): Promise<void> {
+  const { world, random } = drill;
+  for (let left = 1 + random.below(4); left > 0; left--) {
+    world.log(`a start of ${node.id} fails`);
+    world.setFaults(node, { adoptionFails: true });
+    drill.start(node);
+    node.paused = true;
+    // Its QEMU answers whatever the start has asked, and finds the data plane closed.
+    await drill.pass(random.below(10), () => (node.guest?.step(), false));
+    world.killDaemon(node);
+    world.setFaults(node, { adoptionFails: false });
+    await drill.pass(random.below(20));
+  }
+}
+
+/** Returns the primary, whose guest is now the only one, and has no daemon. */
+async function orphanLastGuest(drill: Drill): Promise<SimNode> {
+  const primary = await drill.primary();
+  crash(drill, [primary, ...drill.backups]);
+  return primary;
+}
+
+async function startsFail(drill: Drill): Promise<void> {
+  await failStarts(drill, await orphanLastGuest(drill));
+  await startInTurn(drill);
+}
+
+/** For longer than a majority waits for a silent member, and than any timeout of a hung QEMU. */
+async function adoptionStalls(drill: Drill, how: 'silent' | 'hangs' | 'fails'): Promise<void> {
+  const { world, random } = drill;
+  const node = await orphanLastGuest(drill);
+  if (how !== 'hangs')
+    world.setFaults(node, how === 'silent' ? { hypervisorHangs: true } : { adoptionFails: true });
+  drill.startAll();
+  if (how === 'hangs') world.setFaults(node, { hypervisorHangs: true });
+  await drill.pass(limits.namedMs + random.below(2 * bootTimes.rebootWaitMs));
+  const isNamed = (primary: SimNode): boolean =>
+    engine.verdictOf(primary)?.members.find((one) => one.node === node.id)?.reason !== undefined;
+  await drill.until('the verdict does not say what the VM waits for', () => drill.alive.some(isNamed));
+  world.setFaults(node, { hypervisorHangs: false, adoptionFails: false });
+  if (how !== 'silent') return;
+  crash(drill, [node]);
+  drill.start(node);
+}
+
+/** With `hold` the primary never serves alone, so its adoption leaves the backups' disks able to boot. */
+async function adoptionUnderHold(drill: Drill): Promise<void> {
+  const { world } = drill;
+  if (world.options.whenUnprotected !== 'hold' || drill.backups.length > 1) return allCrash(drill);
+  const [primary, backup] = [await drill.primary(), drill.backups[0]!];
+  drill.killSilently(backup);
+  await drill.pass(limits.verdictMs);
+  crash(drill, [primary]);
+  drill.start(primary);
+  await drill.until('the guest is not adopted', () => engine.guestRuns(primary));
+  await drill.pass(limits.verdictMs);
+  drill.judge.allowBoot();
+  drill.killSilently(primary);
+  drill.start(backup);
+  await drill.until("an adoption revokes no disks: the backup's do not boot", () => engine.guestRuns(backup));
+}
+
+/** An older image is copied over that of the paused guest. The backups' disks have every record. */
+async function imageIsEdited(drill: Drill): Promise<void> {
+  const { world, judge } = drill;
+  const primary = await drill.primary();
+  const older = pagesOf(judge.imageOf(primary));
+  await drill.served();
+  await drill.until('protection does not return', () => drill.tolerated > 0 && judge.server === primary);
+  judge.allowBoot();
+  crash(drill, drill.alive);
+  world.onOrder(primary);
+  primary.storage!.writeImage(older);
+  // Simulated time passes faster than the file system's clock ticks.
+  utimesSync(primary.storage!.imagePath, new Date(), new Date(Date.now() + 1000));
+  await startInTurn(drill);
+  const { bootOp } = await drill.primary();
+  assert(bootOp > primary.lastBootOp || judge.server !== primary, 'an adoption hides an edit of the image');
+}
+
 export const daemonFaults = {
   'all daemons crash': allCrash,
   'daemons crash in turn': crashInTurn,
   'daemons crash again and again': crashLoop,
   'all daemons are restarted': allRestart,
   'only a stale guest outlives its daemon': staleOrphan,
+  'starts fail': startsFail,
+  'QEMU is silent at the start': (drill) => adoptionStalls(drill, 'silent'),
+  'QEMU hangs during the adoption': (drill) => adoptionStalls(drill, 'hangs'),
+  'the adoption fails for a while': (drill) => adoptionStalls(drill, 'fails'),
+  'an adoption while output is held': adoptionUnderHold,
+  'an image is edited beside its paused guest': imageIsEdited,
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;
 
 export type DaemonFault = keyof typeof daemonFaults;

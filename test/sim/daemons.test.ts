@@ -3,14 +3,20 @@ import t from 'tap';
 
 import { daemonFaultNames } from './daemon-faults.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
+import { deployment } from './settings.js';
 import { stepNs } from './world.js';
 
-const twoHosts = { witness: true, lan: 'learn', backups: 'passive' } as const;
+const booting: readonly string[] = [
+  'only a stale guest outlives its daemon',
+  'an adoption while output is held',
+  'an image is edited beside its paused guest',
+];
 
 for (const [seed, daemons] of daemonFaultNames.entries()) {
   void t.test(daemons, async (t) => {
-    const boots = daemons === 'only a stale guest outlives its daemon' ? 2 : 1;
-    t.hasStrict(await runDrill(scriptedPlan(seed, [{ daemons }], twoHosts)), { boots });
+    const whenUnprotected = daemons === 'an adoption while output is held' ? 'hold' : 'serve';
+    const plan = scriptedPlan(seed, [{ daemons }], { ...deployment, whenUnprotected });
+    t.hasStrict(await runDrill(plan), { boots: booting.includes(daemons) ? 2 : 1 });
   });
 }
 
@@ -20,7 +26,7 @@ void t.test('all daemons crash at each step of a handover', async (t) => {
     crashDuring: 'transfer' as const,
     afterMs: (step * stepNs) / 1e6,
   }));
-  const { boots, adoptions } = await runDrill(scriptedPlan(1, episodes, twoHosts));
+  const { boots, adoptions } = await runDrill(scriptedPlan(1, episodes, deployment));
   t.equal(boots, 1);
   t.equal(adoptions, steps);
 });

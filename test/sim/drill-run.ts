@@ -9,13 +9,17 @@ import { evidenceFaults, evidenceNames } from './evidence-faults.js';
 import type { EvidenceName } from './evidence-faults.js';
 import { canStrike, grayFault, grayNames, grayVictims } from './gray-faults.js';
 import type { GrayName, GrayVictim } from './gray-faults.js';
+import { hostShutdownNames, hostShutdowns, rebootBeside, rebootDuring } from './host-shutdowns.js';
+import type { HostShutdown } from './host-shutdowns.js';
+import { lastingFaultNames, lastingFaults } from './lasting-faults.js';
+import type { LastingFault } from './lasting-faults.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
 import { pathFault, pathFaultNames } from './path-faults.js';
 import type { PathFault } from './path-faults.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
-import { limits } from './settings.js';
+import { deployment, isDeploymentSeed, limits } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
 import type { SharedName } from './shared-faults.js';
 import { killAtStep, streamSteps, victims } from './stream-steps.js';
@@ -37,6 +41,10 @@ export type Episode =
   | { readonly daemons: DaemonFault }
   | { readonly path: PathFault; readonly awaitsReturn?: true }
   | { readonly crashDuring: Operation; readonly afterMs: number }
+  | { readonly shutdown: HostShutdown }
+  | { readonly rebootDuring: Operation; readonly afterMs: number }
+  | { readonly rebootBeside: GrayName }
+  | { readonly lasting: LastingFault }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -116,9 +124,28 @@ function pathEpisodes(seed: number): Episode[] {
   return random.chance(0.25) ? [{ path: random.pick(pathFaultNames) }] : [];
 }
 
+/** As `sharedEpisodes`. */
+function shutdownEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 15_000_017);
+  if (random.chance(0.5)) return random.chance(0.1) ? [{ lasting: random.pick(lastingFaultNames) }] : [];
+  if (random.chance(0.5)) return [{ shutdown: random.pick(hostShutdownNames) }];
+  if (random.chance(0.5)) return [{ rebootBeside: random.pick(grayNames) }];
+  return [{ rebootDuring: random.pick(withRunningDaemons), afterMs: random.below(200) / 2 }];
+}
+
+/** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
+  return drawnPlan(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
+}
+
+/** The plan that a seed draws, with the settings of `fixed`. */
+export function drawnPlan(
+  seed: number,
+  backups?: BackupSetting,
+  fixed: Partial<WorldOptions> = {},
+): DrillPlan {
   const random = new Random(seed);
-  const witness = random.chance(0.15);
+  const witness = random.chance(0.15) || fixed.witness === true;
   const plan: DrillPlan = {
     world: {
       members: random.chance(0.8) ? 3 : 5,
@@ -131,6 +158,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       onPoweroff: random.pick(['stop', 'restart'] as const),
       // Beside a witness, holding output would rightly end the service with one failure.
       whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
+      ...fixed,
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
     episodes: [
@@ -139,6 +167,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       ...evidenceEpisodes(seed),
       ...daemonEpisodes(seed),
       ...pathEpisodes(seed),
+      ...shutdownEpisodes(seed),
     ],
   };
   const steps = streamSteps.filter(
@@ -152,13 +181,13 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   };
 }
 
-/** A non-deterministic service on three hosts with a new cluster's defaults, unless `changes` differ. */
+/** A non-deterministic service on three hosts, unless `changes` differ, with the defaults of such a new cluster. */
 export function scriptedPlan(
   seed: number,
   episodes: readonly Episode[],
   changes: Partial<WorldOptions> = {},
 ): DrillPlan {
-  const { world } = randomPlan(seed);
+  const { world } = drawnPlan(seed);
   return {
     world: {
       ...world,
@@ -190,6 +219,16 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
   if ('crashDuring' in episode) {
     judge.expectIncremental(null);
     return crashDuring(drill, () => operations[episode.crashDuring](drill), episode.afterMs);
+  }
+  if ('shutdown' in episode) return hostShutdowns[episode.shutdown](drill);
+  if ('rebootBeside' in episode) return rebootBeside(drill, episode.rebootBeside);
+  if ('rebootDuring' in episode) {
+    judge.expectIncremental(null);
+    return rebootDuring(drill, () => operations[episode.rebootDuring](drill), episode.afterMs);
+  }
+  if ('lasting' in episode) {
+    judge.expectProtection(null);
+    return lastingFaults[episode.lasting](drill);
   }
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);

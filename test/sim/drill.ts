@@ -154,6 +154,7 @@ export class Drill {
   async stop(...nodes: SimNode[]): Promise<void> {
     const { interrupts } = this;
     this.interrupts = null;
+    for (const node of nodes) this.world.onOrder(node);
     const seals = await this.answer('shutdown', Promise.all(nodes.map((node) => leave(node))));
     await this.pass(bounds.farewellMs);
     for (const node of nodes) this.world.kill(node, false);

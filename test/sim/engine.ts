@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { removeJournal } from '../../src/adapters/disks/disk-journal.js';
+import type { OrphanWrites } from '../../src/adapters/disks/fingerprint.js';
 import { pulseText } from '../../src/adapters/disks/disk-pulse.js';
 import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/addon/native.js';
@@ -14,6 +15,7 @@ import type { NodeId } from '../../src/consensus/types.js';
 import { engineSettings } from '../../src/daemon/setup/engine-settings.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import type { SessionDriver } from '../../src/engine/sessions/driver.js';
+import type { DisruptionRecord } from '../../src/guest/disruptions.js';
 import type { ClusterRecord } from '../../src/guest/record.js';
 import type { Verdict } from '../../src/guest/verdict.js';
 import { assert } from '../../src/lib/assert.js';
@@ -144,6 +146,9 @@ export function makeEngine(
         keepMembership(world, node, next);
       },
       announce: (event) => world.log(`${id} announces ${event.type}`),
+      activity: (activity) => {
+        if (activity.type === 'disruption') journal(world, node, activity.record);
+      },
       protocolOf: () => formats.protocol.newest,
       decided: ({ decision }) => {
         world.decisions[decision]++;
@@ -190,6 +195,17 @@ function keepRecord(node: SimNode, record: ClusterRecord): void {
   }
 }
 
+function journal(world: World, node: SimNode, record: DisruptionRecord): void {
+  world.log(`${node.id} ${record.allowed ? 'decides' : 'refuses'} ${record.act}: ${record.text}`);
+  world.onDisruption(node, record);
+}
+
+function writesOfOrphan({ guest }: SimNode): OrphanWrites | undefined {
+  const mark = guest?.survival.orphan?.mark;
+  if (mark === undefined) return undefined;
+  return { files: mark === 'unknown' ? null : guest!.survival.pausedFiles(), isOnlyWriter: mark !== null };
+}
+
 function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteFile {
   const notes = new DiskNoteFile(
     storage.directory,
@@ -216,7 +232,7 @@ function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteF
         rmSync(path, { force: true });
       },
     },
-    { hasOrphan: node.guest?.survival.orphan != null },
+    { orphan: writesOfOrphan(node), recordDisruption: (record) => journal(world, node, record) },
   );
   if (notes.crashRecord.recovered !== null) world.recoveredHistories++;
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
@@ -359,13 +375,14 @@ export async function power(primary: SimNode, desired: 'running' | 'down', grace
 }
 
 export function discard(node: SimNode): void {
-  node.engine?.vm.guest.send({ type: 'discard' });
+  const guest = node.engine?.vm.guest;
+  if (guest?.state.phase === 'quarantined') guest.end({ cause: 'order', order: 'discard' });
 }
 
 /** Begins a clean stop. Resolves to its last step, for when the data plane is closed. */
 export async function leave(node: SimNode, keepsGuest = false): Promise<() => Promise<void>> {
   const engine = engineOf(node);
-  await engine.leave(keepsGuest);
+  await engine.leave(keepsGuest ? null : { cause: 'order', order: 'stop' });
   await engine.vm.queue.drained;
   return () => engine.vm.seal();
 }

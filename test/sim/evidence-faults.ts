@@ -1,7 +1,7 @@
 /**
  * Faults that leave every part of a host responsive. The checkers know nothing of detection.
  *
- * P17: the verdict counts a backup only if it could load its checkpoint, a voter only if it stores entries promptly, and
+ * Evidence of protection: the verdict counts a backup only if it could load its checkpoint, a voter only if it stores entries promptly, and
  * the VM as serving only if clients are answered. A fault that all hosts have does not move leadership.
  */
 import { assert } from '../../src/lib/assert.js';
@@ -42,14 +42,14 @@ async function checkpointsHang(drill: Drill): Promise<void> {
   await drill.pass(limits.hungPrimaryMs);
   assert(
     judge.server !== primary || !countsAsServing(drill),
-    'P17: no client is answered, and the VM counts as serving',
+    'evidence of protection: no client is answered, and the VM counts as serving',
   );
   const isReplaced = (): boolean => judge.server !== null && judge.server !== primary;
   assert(
     await drill.pass(limits.hungVolumeMs - limits.hungPrimaryMs, isReplaced),
-    'P17: checkpoints hang, and the primary is not replaced',
+    'evidence of protection: checkpoints hang, and the primary is not replaced',
   );
-  await drill.served('P17: checkpoints hang on one host, and clients are not served');
+  await drill.served('evidence of protection: checkpoints hang on one host, and clients are not served');
   mend(drill);
 }
 
@@ -62,7 +62,7 @@ async function backupCannotLoad(drill: Drill): Promise<void> {
     drill.hosts.some((one) => engine.verdictOf(one)?.members[node.id]?.standing === 'in-sync');
   assert(
     await drill.pass(limits.namedMs, () => !counts()),
-    `P17: ${node.id} cannot load its checkpoint, and counts as in sync`,
+    `evidence of protection: ${node.id} cannot load its checkpoint, and counts as in sync`,
   );
   await spendTolerance(drill, [node]);
   mend(drill);
@@ -77,10 +77,13 @@ async function guestLosesDevice(drill: Drill): Promise<void> {
   await drill.served();
   await drill.pass(limits.verdictMs / 2);
   await drill.pass(limits.hungVolumeMs, () => {
-    assert(drill.tolerated === 0, 'P17: no backup can load the checkpoint, and the VM counts as protected');
+    assert(
+      drill.tolerated === 0,
+      'evidence of protection: no backup can load the checkpoint, and the VM counts as protected',
+    );
     return false;
   });
-  assert(primary.guest?.ramPath === ramPath, 'P17: the only guest that works has ended');
+  assert(primary.guest?.ramPath === ramPath, 'evidence of protection: the only guest that works has ended');
   mend(drill);
 }
 
@@ -89,7 +92,7 @@ async function voterLags(drill: Drill): Promise<void> {
   const { world, ledger } = drill;
   const primary = await beginFault(drill);
   const node = drill.alive.findLast((one) => one !== primary)!;
-  const complaint = `P17: ${node.id} lags, and counts as a voter`;
+  const complaint = `evidence of protection: ${node.id} lags, and counts as a voter`;
   const votes = (): boolean =>
     drill.judge.server !== null && engine.verdictOf(drill.judge.server)?.members[node.id]?.votes === true;
   world.setFsync(node, laggingFsyncMs);
@@ -104,7 +107,10 @@ async function noHostReachesLan(drill: Drill): Promise<void> {
   await beginFault(drill);
   for (const node of drill.hosts) drill.world.setFaults(node, { lanDropsInput: true, lanDropsOutput: true });
   await drill.pass(limits.namedMs);
-  assert(!countsAsServing(drill), 'P17: no client is answered, and the VM counts as serving');
+  assert(
+    !countsAsServing(drill),
+    'evidence of protection: no client is answered, and the VM counts as serving',
+  );
   mend(drill);
 }
 
@@ -113,7 +119,7 @@ async function keepsLeadership(drill: Drill, what: string, strike: (node: SimNod
   const view = viewOf(drill);
   drill.alive.forEach(strike);
   await drill.pass(limits.hungVolumeMs);
-  assert(viewOf(drill) === view, `P17: ${what} on all hosts, and leadership has moved`);
+  assert(viewOf(drill) === view, `evidence of protection: ${what} on all hosts, and leadership has moved`);
   for (const node of drill.alive) drill.world.setFsync(node, 0);
   mend(drill);
 }

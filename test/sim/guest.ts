@@ -3,14 +3,21 @@
  * is its life: every call takes some of the world's time, and holds to what src/ports/guest.ts promises, errors
  * included. What checkers compare is written down beside it.
  */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 
 import { growImage } from '../../src/adapters/disks/disk-files.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { Random } from '../../src/lib/random.js';
-import type { GuestCallbacks, GuestMark, GuestRunner, GuestSurvival } from '../../src/ports/guest.js';
+import type { FileState } from '../../src/ports/disk-notes.js';
+import type {
+  AdoptionOutcome,
+  GuestCallbacks,
+  GuestMark,
+  GuestRunner,
+  GuestSurvival,
+} from '../../src/ports/guest.js';
 import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;
@@ -26,6 +33,8 @@ export interface GuestWorld {
   awaitsGuest(): boolean;
   /** Its hypervisor has been killed. */
   killed(): void;
+  /** The engine is about to end it. `hasStopped`: it has halted by itself, or is frozen. */
+  ends(hasStopped: boolean): void;
   /** None, or one. */
   readonly disks: readonly DiskPlace[];
   attachDisk(place: DiskPlace): void;
@@ -76,8 +85,18 @@ export class SimGuest implements GuestRunner {
   readonly survival: { -readonly [Key in keyof GuestSurvival]: GuestSurvival[Key] } = {
     orphan: null,
     mark: (mark) => (this.mark = mark),
-    adopt: (callbacks) => this.withGuest(() => this.adopt(callbacks)),
+    watch: (onExit) => (this.onExit = onExit),
+    adopt: (callbacks) =>
+      this.survival.orphan?.mark === 'unknown'
+        ? Promise.resolve({ type: 'blocked', detail: 'its QEMU hands nothing over' })
+        : this.withGuest(() => this.adopt(callbacks)),
+    pausedFiles: () => this.pausedFiles,
   };
+  /** How long it takes to obey the power button; null: up to 60 ms. */
+  shutdownMs: number | null = null;
+  private pausedFiles: FileState[] | null = null;
+  private runsAtNs: number | null = null;
+  private onRunning: GuestCallbacks['onRunning'];
   mark: GuestMark | null = null;
   private readonly world: GuestWorld;
   private readonly random: Random;
@@ -118,7 +137,11 @@ export class SimGuest implements GuestRunner {
       // Parallel requests fail together.
       for (let request = 0; request < 2; request++) this.onDiskError?.('data: No space left on device');
     }
-    if (this.readyAtNs !== null && nowNs >= this.readyAtNs && !this.world.awaitsGuest()) {
+    if (this.runsAtNs !== null && nowNs >= this.runsAtNs && !this.world.awaitsGuest()) {
+      this.runsAtNs = null;
+      this.onRunning?.();
+    }
+    if (this.runsAtNs === null && nowNs >= (this.readyAtNs ?? Infinity) && !this.world.faults().agentIsGone) {
       this.readyAtNs = null;
       this.onReady?.();
     }
@@ -142,7 +165,7 @@ export class SimGuest implements GuestRunner {
   halt(cause: 'reset' | 'poweroff'): boolean {
     if (!this.running) return false;
     this.halted = true;
-    this.readyAtNs = null;
+    this.runsAtNs = this.readyAtNs = null;
     this.world.runGuest(false);
     this.onHalt?.(cause);
     return true;
@@ -160,21 +183,31 @@ export class SimGuest implements GuestRunner {
   /** Its daemon ends, and it pauses. */
   orphan(): void {
     this.deeds.length = this.pings.length = 0;
-    this.readyAtNs = this.onReady = this.onExit = null;
+    this.runsAtNs = this.readyAtNs = this.onReady = this.onExit = null;
     this.onHalt = this.onDiskError = undefined;
     this.paused = true;
     this.world.loaded();
     this.survival.orphan = this.ramPath === null ? null : { mark: this.mark };
   }
 
-  private adopt({ onEmpty, onExit, onHalt, onDiskError }: GuestCallbacks): void {
+  /** Once its daemon's last writes have ended. */
+  recordPause(): void {
+    this.pausedFiles ??= this.disks.map(({ path }) => {
+      const { ino, size, mtimeNs } = statSync(path, { bigint: true });
+      return { inode: ino, bytes: size, modifiedNs: mtimeNs };
+    });
+  }
+
+  private adopt({ onEmpty, onExit, onHalt, onDiskError }: GuestCallbacks): AdoptionOutcome {
+    if (this.world.faults().adoptionFails) throw new FalconError('QMP_FAILED', 'cannot greet falcond');
+    if (this.halted || this.frozen) return { type: 'dead', detail: 'QEMU_LOST it cannot continue' };
     this.survival.orphan = null;
     onEmpty([]);
     this.world.reattachGuest(this.random.uint32());
-    if (this.halted || this.frozen) throw new FalconError('QEMU_FAILED', 'it cannot continue');
     this.logging = false;
     this.throttled = 0;
     Object.assign(this, { onExit, onHalt, onDiskError });
+    return { type: 'attached' };
   }
 
   /** The process ends, and the guest with it. */
@@ -191,6 +224,10 @@ export class SimGuest implements GuestRunner {
     return { bytes, disk: place === undefined ? Buffer.alloc(0) : this.world.readImage(place.path) };
   }
 
+  get isShuttingDown(): boolean {
+    return this.offAtNs !== null;
+  }
+
   get hasCommands(): boolean {
     return this.deeds.length > 0;
   }
@@ -201,6 +238,7 @@ export class SimGuest implements GuestRunner {
 
   growDisk(_name: string, bytes: number): Promise<{ zeroed: boolean }> {
     return this.later(() => {
+      this.pausedFiles = null;
       this.disks = this.disks.map((place) => ({ ...place, bytes }));
       for (const place of this.disks) {
         growImage(place);
@@ -223,7 +261,7 @@ export class SimGuest implements GuestRunner {
 
   powerButton(): Promise<void> {
     return this.withGuest(() => {
-      this.offAtNs ??= this.world.nowNs + this.random.below(60) * nsPerMs;
+      this.offAtNs ??= this.world.nowNs + (this.shutdownMs ?? this.random.below(60)) * nsPerMs;
     });
   }
 
@@ -234,7 +272,8 @@ export class SimGuest implements GuestRunner {
     });
   }
 
-  start({ onEmpty, onReady, onExit, onHalt, onDiskError }: GuestCallbacks, logDirty = false): Promise<void> {
+  start(callbacks: GuestCallbacks, logDirty = false): Promise<void> {
+    const { onEmpty, onRunning, onReady, onExit, onHalt, onDiskError } = callbacks;
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
@@ -243,17 +282,21 @@ export class SimGuest implements GuestRunner {
       this.logging = logDirty;
       this.world.logDirty(logDirty);
       this.world.runGuest(true);
-      this.readyAtNs = this.world.nowNs + this.random.below(40) * nsPerMs;
+      // It may be ready when it is first seen to run, or only after its initial sync.
+      const bootMs = this.random.below(40);
+      this.runsAtNs = this.world.nowNs + bootMs * nsPerMs;
+      this.readyAtNs = this.runsAtNs + (bootMs % 2) * 3 * bootMs * nsPerMs;
+      this.onRunning = onRunning;
       this.onReady = onReady;
     });
   }
 
   stop(): Promise<void> {
     if (this.world.faults().hypervisorHangs) {
-      this.empty();
+      this.terminate();
       this.world.killed();
     }
-    return this.later(() => this.empty());
+    return this.later(() => this.terminate());
   }
 
   /** Whoever would have it go on is refused. */
@@ -350,8 +393,13 @@ export class SimGuest implements GuestRunner {
     return state;
   }
 
-  private fresh(onEmpty: () => void): void {
+  private terminate(): void {
+    if (this.ramPath !== null) this.world.ends(this.halted || this.frozen);
     this.empty();
+  }
+
+  private fresh(onEmpty: () => void): void {
+    this.terminate();
     onEmpty();
     this.ramPath = this.world.ramPath();
     this.world.startGuest(this.ramPath, this.world.pages, this.random.uint32());
@@ -362,7 +410,7 @@ export class SimGuest implements GuestRunner {
     this.world.stopGuest();
     if (this.ramPath !== null) rmSync(this.ramPath);
     this.ramPath = null;
-    this.onExit = this.mark = this.survival.orphan = null;
+    this.onExit = this.mark = this.survival.orphan = this.pausedFiles = this.runsAtNs = null;
     this.paused = this.frozen = this.halted = false;
     this.offAtNs = null;
     this.throttled = 0;
@@ -375,6 +423,7 @@ export class SimGuest implements GuestRunner {
     if (this.halted) throw new FalconError('GUEST_WRONG_STATE', 'the guest has halted');
     if (!still && this.paused) this.world.goesOn(() => this.image()!);
     if (still && !this.paused) this.world.stands(() => this.image()!);
+    if (!still) this.pausedFiles = null;
     this.paused = still;
     this.world.runGuest(!still);
   }

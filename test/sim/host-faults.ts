@@ -11,6 +11,10 @@ export interface HostFaults extends Omit<NativeFaults, 'logFull' | 'logFails'> {
   readonly imageVolume: VolumeFault;
   /** The hypervisor refuses every device state. */
   readonly loadsFail: boolean;
+  /** The hypervisor answers every attempt to adopt its guest with an error. */
+  readonly adoptionFails: boolean;
+  /** The guest never reports that it is ready. */
+  readonly agentIsGone: boolean;
 }
 
 export const noFaults: HostFaults = {
@@ -24,6 +28,8 @@ export const noFaults: HostFaults = {
   checkpointsHang: false,
   deviceRemoved: false,
   loadsFail: false,
+  adoptionFails: false,
+  agentIsGone: false,
 };
 
 export function noSpace(): Error {

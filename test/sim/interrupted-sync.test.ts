@@ -21,7 +21,11 @@ for (const [ending, count] of Object.entries(seeds)) {
       world.kill(target, false);
       checkers.restarted(target);
       world.start(target);
-      t.ok(await until(() => (sessionsOf(source)?.sending?.rounds ?? 0) >= 2), 'one round has arrived');
+      const hasArrived = (): boolean => {
+        const { peer, rounds = 0 } = sessionsOf(source)?.sending ?? {};
+        return peer === target.id && rounds >= 2 && target.engine!.vm.guest.state.phase === 'receiving';
+      };
+      t.ok(await until(hasArrived), 'one round has arrived');
       const { ramPath } = target.guest!;
 
       if (ending === 'hands over') void source.engine!.transferLeadership(next.id);

@@ -99,6 +99,7 @@ export async function down(drill: Drill): Promise<void> {
   drill.judge.expectProtection(null);
   drill.judge.allowBoot();
   const graceMs = drill.random.pick([0, 30, 1000]);
+  drill.world.onOrder(null);
   await ask(drill, 'power', (primary) => engine.power(primary, 'down', graceMs));
   await untilOff(drill);
   drill.judge.requireBoot();

@@ -7,7 +7,7 @@ import type { BackupSetting, ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
 import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncOpOf } from './engine.js';
 import type { CheckpointCounts } from './native-simulation.js';
-import { otherTimes } from './settings.js';
+import { deployment, isDeploymentSeed, otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
 import type { SimNode, WorldOptions } from './world.js';
 
@@ -138,18 +138,29 @@ export function mostlyDefaults(seed: number, release: ReleaseMode, backups?: Bac
   };
 }
 
-export async function runSeed(seed: number, backups?: BackupSetting): Promise<RunResult> {
+/** A third of the seeds simulate README's deployment, unless `backups` is given. */
+export function runSeed(seed: number, backups?: BackupSetting): Promise<RunResult> {
+  return runDrawnSeed(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
+}
+
+/** The run that a seed draws, with the settings of `fixed`. */
+export async function runDrawnSeed(
+  seed: number,
+  backups?: BackupSetting,
+  fixed: Partial<WorldOptions> = {},
+): Promise<RunResult> {
   const random = new Random(seed);
-  const members = random.chance(0.6) ? 3 : 5;
   const world = new World({
-    members,
+    members: random.chance(0.6) ? 3 : 5,
     seed: random.uint32(),
     durability: random.chance(0.8) ? 'disk' : 'memory',
     drift: 0.01,
     witness: random.chance(0.15),
     shortLogs: random.chance(0.5),
     ...mostlyDefaults(seed, releaseOf(seed), backups),
+    ...fixed,
   });
+  const { members } = world.options;
   const checkers = new Checkers(world);
   world.bootsAnew = () => checkers.expectBoot();
   // Of its own, so that the faults of a seed are the same with and without it.

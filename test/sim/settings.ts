@@ -4,7 +4,7 @@ import { firstDifference } from '../../src/adapters/control/hello.js';
 import type { Terms } from '../../src/adapters/control/hello.js';
 import { defaultTiming, parseConfig } from '../../src/api/config/config.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
-import { machineOptions } from '../../src/cli/new-cluster.js';
+import { defaultBackups, machineOptions } from '../../src/cli/new-cluster.js';
 import type { Timing } from '../../src/consensus/safety.js';
 import type { EngineSettings } from '../../src/daemon/setup/engine-settings.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
@@ -13,6 +13,29 @@ import type { SimNode, WorldOptions } from './world.js';
 const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}` }));
 
 const servicePort = 6379;
+
+/** README's deployment: two servers and a witness, as `falcon protect` sets them up. */
+export const deployment = {
+  members: 3,
+  witness: true,
+  durability: 'disk',
+  release: 'compared',
+  lan: 'learn',
+  backups: defaultBackups(true, 'compared'),
+  onPoweroff: 'stop',
+  whenUnprotected: 'serve',
+} as const;
+
+/** Whether a seed simulates `deployment`, whatever it would draw. */
+export function isDeploymentSeed(seed: number): boolean {
+  return seed % 3 === 0;
+}
+
+/** Applies the defaults that depend on the members. The default `auto` stays absent, to keep the product's policy. */
+export function withDefaults(options: WorldOptions): WorldOptions {
+  const backups = defaultBackups(options.witness, options.release);
+  return options.backups !== undefined || backups === 'auto' ? options : { ...options, backups };
+}
 
 /** falcon.json of a simulated cluster. What the options leave open is as `falcon init` makes it. */
 export function configOf(options: WorldOptions, clone: boolean): ClusterConfig {

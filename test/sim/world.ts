@@ -21,6 +21,7 @@ import { forces, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
 import type { Durability, SafetyState } from '../../src/consensus/safety.js';
 import { planeOptions } from '../../src/daemon/setup/native-options.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
+import type { DisruptionRecord } from '../../src/guest/disruptions.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
@@ -48,6 +49,7 @@ import {
   stagedPages,
   stream,
   timeScale,
+  withDefaults,
 } from './settings.js';
 import { SideChannel } from './side-channel.js';
 import { StorageTime } from './storage-time.js';
@@ -81,7 +83,7 @@ export interface WorldOptions {
   /** Logs keep so little that whoever is away for a while begins anew. */
   readonly shortLogs: boolean;
   readonly release: EngineOptions['release'];
-  /** Absent: as a new cluster has it. With `auto` they switch far more often than that. */
+  /** Absent: as a new cluster with these members has it. With `auto` they switch far more often than that. */
   readonly backups?: EngineOptions['backups'];
   readonly lan?: ClusterConfig['lan'];
   /** The VM has a disk, and the guard watches its service's port. */
@@ -199,11 +201,17 @@ export class World {
   recoveredHistories = 0;
   /** Sees what each data plane reports to its engine. */
   onPlaneEvent: (node: SimNode, event: PlaneEvent) => void = () => undefined;
+  /** Sees each guest that an engine is about to end, and each decision that an engine journals. */
+  onGuestEnds: (node: SimNode, hasStopped: boolean) => void = () => undefined;
+  onDisruption: (node: SimNode, record: DisruptionRecord) => void = () => undefined;
+  /** An operator has ordered the end of this member's guest; null: of the VM's boot. */
+  onOrder: (node: SimNode | null) => void = () => undefined;
   private synced = 0;
   private based = 0;
   private abandoned = 0;
 
-  constructor(options: WorldOptions) {
+  constructor(given: WorldOptions) {
+    const options = withDefaults(given);
     this.options = options;
     this.random = new Random(options.seed);
     this.config = configOf(options, options.disk === true || this.random.chance(0.5));
@@ -314,6 +322,8 @@ export class World {
     node.started = true;
     node.bootOp = 0;
     node.guest = node.orphan ?? (this.runsGuest(node.id) ? this.makeGuest(node) : null);
+    if (node.orphan !== null && node.faults.hypervisorHangs)
+      node.orphan.survival.orphan = { mark: 'unknown' };
     node.orphan = null;
     node.failure = null;
     node.tickedNs = -Infinity;
@@ -375,6 +385,7 @@ export class World {
     node.diedAtNs = this.nowNs;
     node.bootOp = 0;
     this.sim.kill(node.id, losePower, this.random.chance(0.5), node.orphan !== null);
+    node.orphan?.recordPause();
     for (const peer of this.nodes) {
       if (peer === node) continue;
       this.links.delete(linkKey(node.id, peer.id));
@@ -447,6 +458,7 @@ export class World {
         killed: () => {
           if (node.faults.hypervisorHangs) this.setFaults(node, { hypervisorHangs: false });
         },
+        ends: (hasStopped) => this.judge(() => this.onGuestEnds(node, hasStopped)),
         disks: node.storage?.places ?? [],
         attachDisk: (place) =>
           sim.attachDisk(id, place.path, place.bytes, intentsOf(place), crashRecord.intentTermMs * nsPerMs),
