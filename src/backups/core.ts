@@ -42,6 +42,7 @@ export class BackupsCore {
   private readonly entries = new SetEntries();
   private readonly backups = new Map<NodeId, Backup>();
   private readonly reachableAt = new Map<NodeId, Milliseconds>();
+  private readonly caughtUpAt = new Map<NodeId, Milliseconds>();
   /** The view in which this replica serves as the primary; null: it does not serve. */
   private view: View | null = null;
   /**
@@ -242,7 +243,9 @@ export class BackupsCore {
     const current = facts.progress.heldRule === this.ruleNumber;
     for (const [peer, backup] of this.backups) {
       if (backup.state !== 'returning') continue;
-      const step = stepOfReturning(peer, backup, { urgent, current }, facts);
+      if (current && !isSlow(lagOf(peer, facts))) this.caughtUpAt.set(peer, this.now);
+      const caughtUpAt = this.caughtUpAt.get(peer) ?? 0;
+      const step = stepOfReturning(peer, backup, { urgent, current, caughtUpAt }, facts);
       if (step === 'abort') this.abort(peer);
       else if (step === 'defer') this.move(step, peer, this.returning(backup.loaded));
       else if (step === 'expect') this.move(step, peer, { ...backup, dueAt: this.now, awaited: true });

@@ -2,7 +2,7 @@
  * How a `returning` backup rejoins the in-sync set without delaying clients. Such a backup is behind because
  * output was released without it.
  */
-import type { NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
 import type { Returning } from './backup.js';
@@ -15,6 +15,8 @@ export interface Need {
   readonly urgent: boolean;
   /** The data plane has applied the newest output commit rule, so its progress figures refer to that rule. */
   readonly current: boolean;
+  /** When this backup last had no lag. */
+  readonly caughtUpAt: Milliseconds;
 }
 
 type Step = 'abort' | 'defer' | 'expect' | 'rejoin' | null;
@@ -58,9 +60,10 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
   if (isOverdue && !hasMember(current, peer)) return 'abort';
   if (hasSameGuest && !isSlow(lagOf(peer, facts)))
     return stepTowardRejoin(backup, hasMember(current, peer), need, facts);
-  return facts.now - at > (need.urgent ? bounds.comparedLateMs : bounds.outputHealWaitMaxMs)
-    ? 'abort'
-    : 'defer';
+  if (need.urgent) return facts.now - at > bounds.comparedLateMs ? 'abort' : 'defer';
+  // A resync gains nothing for a backup that catches up again and again.
+  const behindSince = hasSameGuest ? Math.max(at, need.caughtUpAt) : at;
+  return facts.now - behindSince > bounds.outputHealWaitMaxMs ? 'abort' : 'defer';
 }
 
 /** Returns the transition that is due for a backup that is catching up, or null if none is. */

@@ -23,7 +23,7 @@ class Service {
   private readonly asked = new Map<number, string>();
   private writes = 0;
 
-  constructor(t: Test, seed = Number(process.env['SEED'] ?? 2)) {
+  constructor(t: Test, seed = Number(process.env['SEED'] ?? 1)) {
     this.life = new Life(t, seed, 'compared', 'active');
     this.life.stepOwnClients = () => this.takeReplies();
   }
@@ -118,12 +118,18 @@ void t.test('output does not wait for its resync', async (t) => {
   life.world.start(spare);
   const { transfer } = life.primary()!.engine!.vm['parts'];
   t.ok(await service.pass(calmMs, () => transfer.sessions.some(({ phase }) => phase === 'confirming')));
+  const earlier = new Set(transfer.records);
   t.ok(
     (await service.stutter(stalls['its link'](life, spare), 1)) > 0,
     'clients are answered before it confirms',
   );
   t.ok(await service.pass(calmMs, () => service.inSync.includes(spare.id)), 'it joins');
-  t.equal(transfer.records.filter(({ peer }) => peer === spare.id).length, 2, 'by that resync');
+  const resyncs = transfer.records.filter((one) => one.peer === spare.id && !earlier.has(one));
+  t.same(
+    resyncs.map(({ ok }) => ok),
+    [true],
+    'by that resync',
+  );
 });
 
 async function returnTooSoon(t: Test, seed: number): Promise<void> {
