@@ -140,7 +140,7 @@ demo-rdma: ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS=
 	@$(PREPARE) $(FOR_DEMO)
 	@cluster/demo/run rdma
 
-chaos: ## admin commands, host deaths, gray faults and hogs under PostgreSQL clients: SECONDS= SEED= VM=small BACKUPS= WITNESS=1 LOGS= JSON=1
+chaos: ## admin commands, host deaths and reboots, gray faults and hogs under PostgreSQL clients: SECONDS= SEED= VM=small BACKUPS= WITNESS=1 LOGS= JSON=1
 	@$(PREPARE) $(FOR_DEMO) $(RUNTIME)
 	@cluster/chaos/run
 

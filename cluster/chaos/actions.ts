@@ -10,6 +10,7 @@ import { administrationActions } from './administration.js';
 import { backup } from './backup.js';
 import type { Cluster } from './cluster.js';
 import { faultActions } from './faults.js';
+import { backupFsyncAction } from './host-reboots.js';
 import { limits } from './limits.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import { pathActions } from './paths.js';
@@ -200,6 +201,7 @@ export const actions: readonly Action[] = [
   { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },
   onlyWaitingAction,
   ...faultActions,
+  backupFsyncAction,
   ...sharedCauseActions,
   ...administrationActions,
   ...pathActions,

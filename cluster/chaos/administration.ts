@@ -5,16 +5,20 @@ import { findDaemon, runHostScript, tapWatchArguments } from '../../src/api/host
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import type { Action } from './actions.js';
+import { failStarts } from './host-reboots.js';
 import { limits } from './limits.js';
 import { outputOf, Session } from './programs.js';
 import type { Step } from './step.js';
 
-async function crashDaemons({ cluster, random, run }: Step, nodes: readonly string[]): Promise<void> {
+async function crashDaemons(step: Step, nodes: readonly string[]): Promise<void> {
+  const { cluster, random, run } = step;
   const pids = nodes.flatMap((node) => findDaemon(cluster.directory, node) ?? []);
   for (const name of ['SIGSTOP', 'SIGKILL'] as const) for (const pid of pids) signal(pid, name);
   await run.until('the daemons to end', () =>
     Promise.resolve(nodes.every((node) => findDaemon(cluster.directory, node) === null)),
   );
+  // With the others still down, since a majority boots the VM without a member that stays unreachable.
+  await failStarts(step, random.pick(nodes), random.below(limits.failedStartsMax + 1));
   for (const node of nodes) {
     await run.interrupt.pause(random.below(limits.repairsApartMs));
     await cluster.falcon('up --no-wait --node', [node]);

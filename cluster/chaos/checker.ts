@@ -23,6 +23,9 @@ export class Checker {
     /** A death in the middle of a switch counts for both. */
     deathsWithPassive: 0,
     deathsWithActive: 0,
+    hostReboots: 0,
+    primaryReboots: 0,
+    failedStarts: 0,
     commandsUnderDeath: 0,
     commandsFailedUnderDeath: 0,
     sharedCauses: 0,
@@ -112,6 +115,17 @@ export class Checker {
     if (backups.includes('active')) this.counts.deathsWithActive++;
     this.lastDeathMs = nowMs;
     this.faultBegan(`host death, ${role}`);
+  }
+
+  /** An orderly reboot excuses no failed command, no broken connection and no other boot id. */
+  hostRebooted(role: 'primary' | 'backup' | 'witness'): void {
+    this.counts.hostReboots++;
+    if (role === 'primary') this.counts.primaryReboots++;
+    this.faultBegan(`host reboot, ${role}`);
+  }
+
+  startFailed(): void {
+    this.counts.failedStarts++;
   }
 
   /** Waits count for this kind of fault until the next one, or until `commandsBegan`. */

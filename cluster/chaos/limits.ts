@@ -15,6 +15,10 @@ export const limits = {
   repairsApartMs: 4000,
   /** A host refuses leadership for 6 s after its last slow fsync, which may end 2 s after the repair. */
   slowDiskLingersMs: 9000,
+  /** Longer than the guard lets an fsync take. */
+  slowFsyncMs: 3000,
+  /** So many starts of a daemon fail in a row, at most. */
+  failedStartsMax: 3,
   /** One way. */
   slowLinkMs: 50,
   slowLinkRate: '20mbit',

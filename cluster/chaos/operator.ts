@@ -1,6 +1,6 @@
 /**
  * The random operator. It draws actions without replacement, with a shared cause as every third step, and it kills
- * hosts when the primary's verdict tolerates that. The seed fixes the plan; the timing of real processes varies.
+ * or reboots hosts when the primary's verdict tolerates that. The seed fixes the plan; the timing of real processes varies.
  */
 import { mkdir, rm } from 'node:fs/promises';
 
@@ -9,6 +9,8 @@ import { Random } from '../../src/lib/random.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { onlyWaitingAction, rebootAction, verifyDisksAction } from './actions.js';
 import type { Action } from './actions.js';
+import { backupFsyncAction, failStarts, shutDownHost } from './host-reboots.js';
+import { limits } from './limits.js';
 import type { Options } from './options.js';
 import { StepAborted } from './run-state.js';
 import { sharedCauseActions } from './shared-causes.js';
@@ -20,6 +22,10 @@ interface Death {
   readonly afterMs: number;
   /** The host never returns, and an empty one replaces it. */
   readonly permanent: boolean;
+  /** The host reboots in an orderly way, right after the action. */
+  readonly orderly?: true;
+  /** Before its daemon starts again. Absent: none. */
+  readonly failedStarts?: number;
 }
 
 interface Plan {
@@ -29,11 +35,19 @@ interface Plan {
   readonly meanwhile: Action | null;
 }
 
-/** Even the shortest run has a failover in the middle of a command, a reboot, and commands beside waiting clients. */
+/**
+ * Even the shortest run has a failover in the middle of a command, a reboot of the guest, commands beside waiting
+ * clients, and a reboot of the primary's host after a fault.
+ */
 const opening: readonly Plan[] = [
   { action: verifyDisksAction, death: { role: 'primary', afterMs: 200, permanent: false }, meanwhile: null },
   { action: rebootAction, death: null, meanwhile: null },
   { action: onlyWaitingAction, death: null, meanwhile: null },
+  {
+    action: backupFsyncAction,
+    death: { role: 'primary', afterMs: 0, permanent: false, orderly: true, failedStarts: 2 },
+    meanwhile: null,
+  },
 ];
 
 export async function operate(bed: Testbed, options: Options): Promise<void> {
@@ -84,6 +98,8 @@ function drawDeath(random: Random): Death {
     // Most commands take under a second; those that read a disk take many.
     afterMs: random.below(random.pick([100, 500, 3000])),
     permanent: random.chance(0.2),
+    ...(random.chance(0.4) && { orderly: true }),
+    failedStarts: random.chance(0.3) ? 1 + random.below(limits.failedStartsMax) : 0,
   };
 }
 
@@ -92,16 +108,16 @@ async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void>
   const { cluster, clients, run } = bed;
   const bootId = run.checker.bootId;
   // Beside a witness there is one backup, which most commands work on.
-  if (death === null || action.lowersTolerance || cluster.witness !== null) {
+  if (death === null || death.orderly || action.lowersTolerance || cluster.witness !== null) {
     await perform(bed, action, random);
-    if (cluster.absent !== null) await sitOutAbsence(bed, plan.meanwhile, false, random);
+    if (cluster.absent !== null) await sitOutAbsence(bed, plan.meanwhile, null, random);
     if (death !== null) {
       await killHost(bed, death, random);
-      await sitOutAbsence(bed, plan.meanwhile, death.permanent, random);
+      await sitOutAbsence(bed, plan.meanwhile, death, random);
     }
   } else {
     const completed = await performUnderDeath(bed, action, death, random);
-    await sitOutAbsence(bed, plan.meanwhile, death.permanent, random);
+    await sitOutAbsence(bed, plan.meanwhile, death, random);
     // An interrupted operation must complete when it is run again.
     if (!completed) await perform(bed, action, random);
   }
@@ -145,7 +161,8 @@ async function performUnderDeath(
   return performed.status === 'fulfilled';
 }
 
-async function killHost({ cluster, run }: Testbed, { role }: Death, random: Random): Promise<void> {
+async function killHost(bed: Testbed, { role, orderly }: Death, random: Random): Promise<void> {
+  const { cluster, run } = bed;
   const primary = await cluster.tolerant();
   const backups = cluster.present.filter((node) => node !== primary.node);
   const victim = role === 'primary' ? primary.node : random.pick(backups);
@@ -154,7 +171,12 @@ async function killHost({ cluster, run }: Testbed, { role }: Death, random: Rand
     .filter((node) => inSync.includes(node))
     .map((node) => (primary.backups?.passive.includes(node) ? 'passive' : 'active'));
   const struck = victim === cluster.witness ? 'witness' : role;
-  run.announce(`  ${victim} (${struck}) dies; in sync: ${inSync.join(' ')}; backups: ${kinds.join(' ')}`);
+  const what = `${victim} (${struck}) ${orderly ? 'reboots' : 'dies'}`;
+  run.announce(`  ${what}; in sync: ${inSync.join(' ')}; backups: ${kinds.join(' ')}`);
+  if (orderly) {
+    run.checker.hostRebooted(struck);
+    return shutDownHost(bed, victim);
+  }
   run.checker.hostDied(struck, monotonicMs(), kinds);
   await cluster.killHost(victim);
 }
@@ -163,7 +185,7 @@ async function killHost({ cluster, run }: Testbed, { role }: Death, random: Rand
 async function sitOutAbsence(
   bed: Testbed,
   meanwhile: Action | null,
-  replace: boolean,
+  death: Death | null,
   random: Random,
 ): Promise<void> {
   const { cluster, clients } = bed;
@@ -171,11 +193,12 @@ async function sitOutAbsence(
   assert(node !== null, 'a member is absent');
   await clients.progress();
   if (meanwhile !== null && cluster.guests.length > 1) await perform(bed, meanwhile, random);
-  if (replace) {
+  if (death?.permanent === true) {
     await cluster.falcon('member replace', ['--node', node]);
     cluster.provideVolumes(node);
   }
   await cluster.reconnectHost(node);
+  await failStarts(bed, node, death?.failedStarts ?? 0);
   await cluster.falcon('up --node', [node]);
   cluster.absent = null;
 }

@@ -46,6 +46,8 @@ export function reportLines(report: Report): string[] {
     `host deaths          ${report.hostDeaths}, ${report.primaryDeaths} of the primary`,
     `  by kind of backup  ${report.deathsWithPassive} with passive, ${report.deathsWithActive} with active backups`,
     `  during a command   ${report.commandsUnderDeath}; ${report.commandsFailedUnderDeath} of those commands failed`,
+    `host reboots         ${report.hostReboots}, ${report.primaryReboots} of the primary`,
+    `failed starts        ${report.failedStarts}`,
     `shared causes        ${report.sharedCauses}`,
     `guest reboots        ${report.reboots} ordered; the boot id was checked ${report.bootIdChecks} times`,
     `waiting clients      woken ${report.wakeUps} times`,

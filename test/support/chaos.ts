@@ -19,7 +19,15 @@ export function testChaos(t: Test, name: string, variables: NodeJS.ProcessEnv, l
     if (!t.equal(status, 0, 'the checker finds no violation', { stderr: err })) return;
     const report = JSON.parse(out.trimEnd().split('\n').at(-1) ?? '') as Report;
     t.match(report, { ok: true, lostWrites: 0, brokenConnections: 0 });
-    for (const count of ['rows', 'files', 'primaryDeaths', 'reboots', 'wakeUps'] as const)
+    for (const count of [
+      'rows',
+      'files',
+      'primaryDeaths',
+      'primaryReboots',
+      'failedStarts',
+      'reboots',
+      'wakeUps',
+    ] as const)
       t.ok(report[count] > 0, `the run had ${count}`);
     if (report.backups === 'active') t.equal(report.deathsWithPassive, 0, 'no backup was passive');
     if (report.backups === 'passive') t.ok(report.deathsWithPassive > 0, 'deaths met passive backups');
