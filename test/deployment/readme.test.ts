@@ -2,6 +2,7 @@
 import t from 'tap';
 import type { Test } from 'tap';
 
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import { whyNoMachines } from '../support/machines.js';
 import { codeBlock, hosts, Site } from './site.js';
 
@@ -113,6 +114,35 @@ const steps: Record<string, Step> = {
     await expectSameBoot(t, site);
     t.match(site.machines.console(first), /falcon: shop\S*: handing over to h\d/);
     await site.awaitProtection();
+  },
+
+  async "the primary's host reboots after a fault of the backup, and its first starts fail"(t, site) {
+    const { node: primary } = await site.primary();
+    const backup = primary === 'h1' ? 'h2' : 'h1';
+    const bootId = await site.shell('cat /proc/sys/kernel/random/boot_id');
+    const { nodes } = JSON.parse(
+      await site.on(primary, 'cat /var/lib/falcon/shop*/falcon.json'),
+    ) as ClusterConfig;
+    const { port } = nodes.find(({ name }) => name === primary)!;
+    await site.on(
+      primary,
+      `cd /etc/systemd/system
+      printf '[Socket]\\nListenStream=${port}\\nAccept=yes\\n[Install]\\nWantedBy=sockets.target\\n' >other.socket
+      printf '[Service]\\nExecStart=/bin/true\\n' >other@.service
+      systemctl enable other.socket`,
+    );
+    await site.on(backup, `falcon report shop --node ${backup} --severity recoverable --detail test`);
+    await site.machines.shutDown(primary);
+    await site.machines.boot(primary);
+    await site.until('the unit does not retry its start', async () => {
+      const { out } = await site.attempt(primary, 'journalctl -b -u "falcond@*" | grep -c EADDRINUSE');
+      return Number(out) >= 2;
+    });
+    await site.on(primary, 'systemctl disable --now other.socket');
+    await site.on(backup, `falcon report shop --node ${backup} --severity mended`);
+    await site.awaitProtection();
+    await expectSameBoot(t, site);
+    t.equal(await site.shell('cat /proc/sys/kernel/random/boot_id'), bootId);
   },
 
   async backup(t, site) {

@@ -7,6 +7,7 @@ import type { Test } from 'tap';
 
 import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
+import { hasEnded } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { answered, fetchAll } from '../../../src/operations/replicas.js';
@@ -15,9 +16,9 @@ import { whyNoNamespaces } from '../../support/network.js';
 
 const timeout = 1_800_000;
 const options = { skip: whyNoNamespaces() ?? false, timeout };
-t.setTimeout(5 * timeout);
+t.setTimeout(6 * timeout);
 
-type Victim = 'command' | 'libvirtd' | "the domain's QEMU" | "Falcon's QEMU" | 'host';
+type Victim = 'command' | 'libvirtd' | "the domain's QEMU" | "Falcon's QEMU" | 'daemons' | 'host';
 type Run = (env: NodeJS.ProcessEnv) => ReturnType<Shop['protect']>;
 
 /** The step of `unprotect` that does not ask libvirt: the first of two members is gone. */
@@ -59,8 +60,17 @@ async function pidsOf(shop: Shop, victim: Victim): Promise<number[]> {
   if (victim === 'libvirtd') return [host.daemonPid];
   if (victim === "the domain's QEMU") return domain();
   if (victim === "Falcon's QEMU") return replicaPids(shop, 'guest');
+  if (victim === 'daemons') return replicaPids(shop, 'daemon');
   const replicas = [...(await replicaPids(shop, 'daemon')), ...(await replicaPids(shop, 'guest'))];
   return [commandPid(shop), ...(await domain()), ...replicas, host.daemonPid];
+}
+
+/** As the units do on real hosts, while the command goes on. */
+async function restartDaemons(shop: Shop, pids: readonly number[]): Promise<void> {
+  if (pids.length === 0) return;
+  await waitUntil(() => pids.every(hasEnded), { timeoutMs: 10_000, everyMs: 20 });
+  const place = openCluster(shop.host.cluster);
+  for (const { name } of place.config.nodes) await place.host(name).start();
 }
 
 /** Kills before that request to libvirt, and then repeats the command as often as an operator would be told to. */
@@ -73,7 +83,9 @@ async function disturb(t: Test, shop: Shop, run: Run, victim: Victim, step: stri
     step === removal ? loadConfig(host.cluster).nodes.length < 3 : existsSync(join(scratch, 'reached'));
   const reached = await waitUntil(isReached, { timeoutMs: 120_000, everyMs: 20 });
   if (!reached) throw new Error(`${step} is not reached: ${(await first).err}`);
-  for (const pid of await pidsOf(shop, victim)) signal(pid, 'SIGKILL');
+  const pids = await pidsOf(shop, victim);
+  for (const pid of pids) signal(pid, 'SIGKILL');
+  if (victim === 'daemons') await restartDaemons(shop, pids);
   writeFileSync(join(scratch, 'go'), victim === 'command' || victim === 'host' ? 'never' : '');
   const { status } = await first;
   if (victim === 'libvirtd' || victim === 'host') await host.startDaemon();
@@ -120,6 +132,7 @@ const fatal: Readonly<Record<Victim, Record<'in' | 'out', readonly string[]>>> =
   libvirtd: { in: [], out: [] },
   "the domain's QEMU": { in: stepsIn.slice(0, 5), out: stepsOut.slice(2) },
   "Falcon's QEMU": { in: stepsIn.slice(6), out: stepsOut.slice(0, 2) },
+  daemons: { in: [], out: [] },
   host: { in: stepsIn, out: stepsOut },
 };
 
