@@ -122,6 +122,8 @@ function newestOf(guest: ReplicaEngine['vm']['guest']): DepartureFacts['newest']
   return guest.runs ? 'running' : 'paused';
 }
 
+/** The resyncs with which an active backup follows the output bring no handover nearer. */
 function isSyncing(led: DepartureFacts['led'], peer: NodeId): boolean {
-  return led?.verdict.members.some(({ node, standing }) => node === peer && standing !== 'in-sync') ?? false;
+  const standing = led?.verdict.members.find(({ node }) => node === peer)?.standing;
+  return standing !== undefined && standing !== 'in-sync' && standing !== 'faulty';
 }

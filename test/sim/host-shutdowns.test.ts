@@ -13,6 +13,12 @@ for (const [seed, shutdown] of hostShutdownNames.entries()) {
   });
 }
 
+void t.test('the resyncs of a faulty active backup do not hold up a shutdown', async (t) => {
+  const world = { ...deployment, backups: 'active' } as const;
+  const plan = scriptedPlan(1, [{ rebootBeside: 'LAN link does not receive' }], world);
+  t.hasStrict(await runDrill({ ...plan, drawnShare: 0.3 }), { boots: 1 });
+});
+
 for (const [seed, lasting] of lastingFaultNames.entries()) {
   void t.test(lasting, async (t) => {
     const boots = lasting === 'the guest agent is gone' ? 2 : 1;
