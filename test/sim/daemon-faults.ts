@@ -97,6 +97,9 @@ export async function failStarts(drill: Drill, node: SimNode): Promise<void> {
 
 /** Returns the primary, whose guest is now the only one, and has no daemon. */
 async function orphanLastGuest(drill: Drill): Promise<SimNode> {
+  // Just after a handover, the guest of the previous primary can still be adopted.
+  const isMarked = ({ guest }: SimNode): boolean => guest?.mark != null;
+  await drill.until('two guests keep their marks', () => drill.hosts.filter(isMarked).length === 1);
   const primary = await drill.primary();
   crash(drill, [primary, ...drill.backups]);
   return primary;

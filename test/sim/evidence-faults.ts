@@ -37,6 +37,8 @@ async function beginFault(drill: Drill): Promise<SimNode> {
 async function checkpointsHang(drill: Drill): Promise<void> {
   if (!keepsPassiveBackups(drill)) return;
   const { world, judge } = drill;
+  // A backup that is still reserved for an earlier episode is active, and takes resyncs instead.
+  await drill.until('no backup becomes passive', () => drill.backups.some(engine.isPassive));
   const primary = await beginFault(drill);
   world.setFaults(primary, { checkpointsHang: true });
   await drill.pass(limits.hungPrimaryMs);
