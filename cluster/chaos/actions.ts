@@ -15,7 +15,7 @@ import { limits } from './limits.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import { pathActions } from './paths.js';
 import { sharedCauseActions } from './shared-causes.js';
-import type { Step } from './step.js';
+import type { Step, Testbed } from './step.js';
 
 export interface Action {
   readonly name: string;
@@ -29,6 +29,8 @@ export interface Action {
   /** Each host needs file systems of its own. */
   readonly needsVolumes?: true;
   perform(step: Step): Promise<unknown>;
+  /** What the operator does afterwards, once any host that dies after the action has died. */
+  repair?(bed: Testbed): Promise<void>;
 }
 
 const sectorsPerMiB = 2048;

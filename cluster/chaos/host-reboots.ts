@@ -51,8 +51,13 @@ async function delayBackupFsyncs({ cluster, primary, run }: Step): Promise<void>
   await run.interrupt.pause(2 * limits.slowFsyncMs).finally(() => repairs.forEach((repair) => repair()));
 }
 
+async function reportMended({ cluster }: Testbed): Promise<void> {
+  for (const node of cluster.guests) await cluster.falcon('report', ['--node', node, '--severity', 'mended']);
+}
+
 export const backupFsyncAction: Action = {
   name: 'backup-fsync-slow',
   lowersTolerance: true,
   perform: delayBackupFsyncs,
+  repair: reportMended,
 };

@@ -111,10 +111,9 @@ async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void>
   if (death === null || death.orderly || action.lowersTolerance || cluster.witness !== null) {
     await perform(bed, action, random);
     if (cluster.absent !== null) await sitOutAbsence(bed, plan.meanwhile, null, random);
-    if (death !== null) {
-      await killHost(bed, death, random);
-      await sitOutAbsence(bed, plan.meanwhile, death, random);
-    }
+    if (death !== null) await killHost(bed, death, random);
+    await action.repair?.(bed);
+    if (death !== null) await sitOutAbsence(bed, plan.meanwhile, death, random);
   } else {
     const completed = await performUnderDeath(bed, action, death, random);
     await sitOutAbsence(bed, plan.meanwhile, death, random);
