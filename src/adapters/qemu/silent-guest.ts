@@ -27,6 +27,8 @@ export class SilentGuest extends QemuGuest {
     super(options);
     this.silent = silent;
     this.survival.orphan = { mark: 'unknown' };
+    // Each attempt to adopt it notices if it is gone.
+    this.survival.watch = () => undefined;
     this.survival.adopt = async () => {
       await this.look();
       return { type: 'blocked', detail: silent.why };
