@@ -26,7 +26,9 @@ export class Reattachment {
     const { machine, options } = this;
     const { survival, handover, tapFds } = options;
     if (machine.ramPath === '' || machine.note.identity !== survival?.identity)
-      return blocked('the configuration differs from its virtual hardware or disk paths: undo that change');
+      return blocked(
+        'the configuration differs from its virtual hardware or disk paths: undo that change, and restart the replica',
+      );
     const answer = await machine.qmp.execute('query-falcon');
     const { status, frozen } = answer as { readonly status?: unknown; readonly frozen?: unknown };
     if (frozen === true || handlingOf(answer).isFinal === true)

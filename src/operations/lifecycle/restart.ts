@@ -1,6 +1,7 @@
 /** Rolling restart: one replica after the other, while the VM serves. */
 import { nodeNamed } from '../../api/directory/cluster.js';
 import { verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
@@ -107,11 +108,18 @@ async function restartOne(
   interrupt: Interrupt,
   output: Output,
 ): Promise<void> {
-  await untilOthersAreWhole(cluster, node, interrupt, output);
-  // Another one may lead by now, and others may be gone.
-  const replica = answered(await fetchAll(cluster)).find((one) => one.node === node);
-  if (replica === undefined) throw new FalconError('DAEMON_UNREACHABLE', `${node} does not answer any more`);
-  await letGo(cluster, replica, output, interrupt);
+  const statusNow = async (): Promise<ReplicaStatus> => {
+    const replica = answered(await fetchAll(cluster)).find((one) => one.node === node);
+    if (replica === undefined)
+      throw new FalconError('DAEMON_UNREACHABLE', `${node} does not answer any more`);
+    return replica;
+  };
+  // A guest that cannot be adopted serves nobody, and outlives the restart, which may be what it waits for.
+  if ((await statusNow()).guest.waitsFor === undefined) {
+    await untilOthersAreWhole(cluster, node, interrupt, output);
+    // Another one may lead by now, and others may be gone.
+    await letGo(cluster, await statusNow(), output, interrupt);
+  }
   await cluster.host(node).restart();
   const { text, code } = await waitForReplica(cluster, nodeNamed(cluster.config, node), interrupt, output);
   if (code !== exitCodes.ok) throw new FalconError('START_FAILED', text);
