@@ -236,8 +236,13 @@ function details(rows: readonly StatusRow[]): string {
  * The VM waits for members that may have the last copy of its guest. That can take for ever and is for an operator to end,
  * which takes replicas that run: they are left as they are.
  */
-function longWait({ directory }: OpenCluster, rows: readonly StatusRow[]): Waited | null {
+function longWait(place: OpenCluster, rows: readonly StatusRow[]): Waited | null {
+  const { directory } = place;
   const primary = primaryOf(rows);
+  const isBlocked = ({ guest, uptimeMs }: ReplicaStatus): boolean =>
+    guest.waitsFor !== undefined && uptimeMs >= boundsOf(place).primaryWaitMs;
+  if (answered(rows).some(isBlocked) && primary !== null && verdictOf(primary).outage === 'waiting')
+    return { text: healthLine(healthOf(place, rows)), code: exitCodes.timeout, rows };
   const wait = primary?.bootWait ?? null;
   if (primary === null || wait === null || wait.members.length === 0) return null;
   if (Date.now() - Date.parse(wait.since) < bounds.guestWaitSaidMs) return null;
