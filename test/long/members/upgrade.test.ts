@@ -20,6 +20,7 @@ const releases = [
   { revision: '12e4283', protocol: 11, backups: 'active', output: 'synchronised' },
   { revision: '9d7e5292', protocol: 12, backups: 'auto', output: 'compared' },
   { revision: 'bd1e95e8', protocol: 12, backups: 'auto', output: 'compared' },
+  { revision: '50746f43', protocol: 13, backups: 'auto', output: 'compared' },
 ];
 
 for (const { revision, protocol, backups, output } of releases) {
