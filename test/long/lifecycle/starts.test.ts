@@ -47,13 +47,16 @@ t.test('a start that fails, and one that is interrupted, leave nothing', skip, a
 
 t.test('a guest with disks that is slow to start is not stopped', skip, async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'slow', '--disk', '64M');
-  // The guest has no agent, so it boots for ever, as it might while it checks a large file system.
+  // The guest has no agent, so it is never ready, as it might not be while it checks a large file system.
   cluster.configure(({ vm, timeouts }) => ({
     vm: { ...vm, ready: 'agent', readyTimeoutMs: 1000, quorumReadyWaitMs: 0 },
     timeouts: { ...timeouts, servingMs: 20_000 },
   }));
   t.match(await cluster.up(), { status: 1, err: /START_FAILED.*the guest keeps running/ });
-  t.ok((await cluster.replicas()).some(({ guest }) => guest.state === 'booting'));
+  t.match(await cluster.primary(), {
+    guest: { starting: true },
+    protection: { serving: true, notReady: 'agent' },
+  });
   t.match(await falcon('down', cluster.directory, '--timeout', '0'), { status: 0 });
   t.same(cluster.leftovers(), []);
 
