@@ -4,8 +4,8 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { isUnprovable, whyObsolete } from '../../guest/adoption.js';
-import type { BootableSet } from '../../guest/bootable-set.js';
 import type { RecoveredFacts } from '../../guest/adoption.js';
+import type { BootableSet } from '../../guest/bootable-set.js';
 import type { EndReason } from '../../guest/disruptions.js';
 import { countOnAdoption, countOnClaim, decodeInSync, encodeInSync } from '../../guest/in-sync.js';
 import type { InSyncEntry } from '../../guest/in-sync.js';
@@ -30,9 +30,9 @@ export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'prot
   readonly peers: Pick<Peers, 'connected'>;
   /** null: the VM has no disks. */
   readonly disks: Pick<DiskRecord, 'content' | 'note' | 'checkUnedited'> | null;
-  bootable(): BootableSet;
-  now(): Milliseconds;
-  requestTick(): void;
+  readonly bootable: () => BootableSet;
+  readonly now: () => Milliseconds;
+  readonly requestTick: () => void;
 }
 
 export class Adoption {
