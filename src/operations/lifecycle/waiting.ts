@@ -117,7 +117,8 @@ export async function waitForReplica(
   output: Output,
 ): Promise<Waited> {
   const limitMs = boundsOf(place).primaryWaitMs + boundsOf(place).adminSyncMs;
-  let end = monotonicMs() + limitMs;
+  const began = monotonicMs();
+  let end = began + limitMs;
   const progress = new Progress(output, interrupt);
   const furthest = new Map<string, number>();
   for (;;) {
@@ -133,7 +134,9 @@ export async function waitForReplica(
     };
     const back = status === undefined ? null : rejoined(node, status, primaryOf(rows));
     if (back !== null) return { text: `${node.name} is back: ${back}`, code: exitCodes.ok, rows };
-    const waits = longWait(place, rows);
+    // The VM may have waited for this very replica, which needs a moment to join.
+    const isAwaited = primaryOf(rows)?.bootWait?.members.some(({ name }) => name === node.name) === true;
+    const waits = isAwaited && monotonicMs() < began + bounds.guestWaitSaidMs ? null : longWait(place, rows);
     if (waits !== null) return waits;
     if (status !== undefined) failIfRefused(status);
     failIfIncompatible(node.name, primaryOf(rows));
