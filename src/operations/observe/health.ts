@@ -52,6 +52,8 @@ export function healthLine({ state, reason, remedy }: Health): string {
 export async function checkHealth(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
   const health = await judge(cluster, rows);
   if (health.state !== 'DOWN' && health.state !== 'STOPPED') return health;
+  // The other guests are backups', and of no use without their daemons.
+  if (answered(rows).some(({ guest }) => guest.newest === true && guest.state !== 'adopted')) return health;
   const texts = (await Promise.all(rows.map((row) => orphanTexts(cluster, row)))).flat();
   if (texts.length === 0) return health;
   const reason = [health.state === 'DOWN' ? health.reason : 'the VM is paused', ...texts].join('; ');

@@ -103,7 +103,9 @@ const symptoms: Record<string, Symptom> = {
     for (const { node } of backups) await run('up', '--node', node, '--no-wait');
     await prints(
       'health',
-      'DOWN: the VM waits for the newest state, last known on h3. Run: falcon up /srv/db --node h3',
+      'DOWN: the VM waits for the newest state, last known on h3',
+      'the paused guest of h3 is kept (it waits for its daemon)',
+      'Run: falcon up /srv/db --node h3',
     );
     await run('up', '--node', primary.node);
   },
