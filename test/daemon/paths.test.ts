@@ -81,6 +81,9 @@ void t.test('the replication network fails', { skip: whyNoNamespaces() ?? false 
     pids,
     'nor restarted',
   );
+
+  editNodes(cluster, ({ port }) => ({ port: port + 100 }));
+  t.match(await falcon('reload', directory, '--restart'), { status: 0 }, 'ports change over a fallback');
   t.match(await cluster.down(), { status: 0 });
   t.same(cluster.leftovers(), []);
 });
@@ -108,12 +111,5 @@ void t.test('IPv6, and a preferred address that the host lacks', async (t) => {
   editNodes(cluster, () => ({ fallbacks: ['::1'] }));
   t.match(await falcon('reload', cluster.directory), { status: 0 });
   t.ok(await pathsBecome(cluster, 'down active'), 'the path in use is removed');
-  editNodes(cluster, ({ port }) => ({ port: port + 100 }));
-  t.match(
-    await falcon('reload', cluster.directory, '--restart'),
-    { status: 0 },
-    'ports change over a fallback',
-  );
-  t.ok(await pathsBecome(cluster, 'down active'));
   t.match(await cluster.down(), { status: 0 });
 });
