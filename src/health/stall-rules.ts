@@ -28,6 +28,16 @@ function holdsUpLog({ own, inputFillsLog }: Step): boolean {
   return inputFillsLog && own.faults.includes('CHECKPOINT_STALLED') && !own.inSync;
 }
 
+/** Since when `node` has served without a break; null: nobody serves. */
+function successorSince(
+  known: Stall['successor'],
+  node: NodeId | null,
+  now: Milliseconds,
+): Stall['successor'] {
+  if (node === null) return null;
+  return node === known?.node ? known : { node, since: now };
+}
+
 /** No wait ends these faults once another member serves: only a new QEMU process does. */
 const lastingFaults: readonly Fault[] = ['ADOPTION_BLOCKED', 'TPM_LOST'];
 
@@ -49,29 +59,31 @@ export class StallRules {
     if (by !== null && holdsUpLog(step)) return emit({ type: 'discard', cause: 'CHECKPOINT_STALLED', by });
     const lasting = lastingFaults.find((fault) => own.faults.includes(fault));
     const isLasting = lasting !== undefined && own.phase !== 'absent' && own.phase !== 'quarantined';
-    if (!isLasting || by !== this.successor?.node)
-      this.successor = isLasting && by !== null ? { node: by, since: now } : null;
-    if (isLasting && now >= (this.successor?.since ?? Infinity) + this.options.servedMs)
+    this.successor = successorSince(this.successor, isLasting ? by : null, now);
+    if (isLasting && this.hasServed(this.successor, now))
       return emit({ type: 'discard', cause: lasting, by });
     const cause = stallOf(own);
     // A frozen guest is kept for the operator.
     if (cause === undefined || own.phase === 'quarantined') this.stall = null;
     else if (cause !== this.stall?.cause) this.stall = { cause, since: now, successor: null, paused: false };
-    if (this.stall !== null) this.decide(step, this.stall);
+    if (this.stall !== null) this.decide(step, this.stall, by);
   }
 
-  private decide({ now, own, others, leads, emit }: Step, stall: Stall): void {
-    const { discardAfterMs, servedMs } = this.options;
+  private decide({ now, own, others, leads, emit }: Step, stall: Stall, by: NodeId | null): void {
+    const { discardAfterMs } = this.options;
     const { cause } = stall;
     const paused = leads && leastImpaired([own, ...others].filter(({ inSync }) => inSync)).includes(own);
     if (paused && !stall.paused) emit({ type: 'pause', cause });
     stall.paused = paused;
 
-    const node = others.find((member) => servesInstead(member, own))?.node;
-    if (node !== stall.successor?.node) stall.successor = node === undefined ? null : { node, since: now };
-    const isReplaced = stall.successor !== null && now >= stall.successor.since + servedMs;
+    stall.successor = successorSince(stall.successor, by, now);
+    const isReplaced = this.hasServed(stall.successor, now);
     if (now < stall.since + discardAfterMs[cause] || !(isReplaced || hasNoState(own))) return;
     this.stall = null;
-    emit({ type: 'discard', cause, by: node ?? null });
+    emit({ type: 'discard', cause, by });
+  }
+
+  private hasServed(successor: Stall['successor'], now: Milliseconds): boolean {
+    return successor !== null && now >= successor.since + this.options.servedMs;
   }
 }
