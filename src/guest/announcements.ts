@@ -43,8 +43,9 @@ export class ProtectionWatch {
     if (level !== 'protected' && !settled && now < this.quietUntil) return null;
     this.quietUntil = now + this.settleMs;
     const disksDiffer = verdict?.disksDiffer !== undefined;
-    if (level === this.announced && (this.disksDiffered || !disksDiffer)) return null;
+    const isNewFinding = disksDiffer && !this.disksDiffered;
     this.disksDiffered = disksDiffer;
+    if (level === this.announced && !isNewFinding) return null;
     this.announced = level;
     return { type: level, verdict };
   }

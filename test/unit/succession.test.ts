@@ -128,3 +128,11 @@ void t.test('each loss and return of protection is announced once', async (t) =>
   const events = looks.flatMap(([now, seen]) => watch.look(now, seen)?.type.concat(` ${now}`) ?? []);
   t.same(events, ['protected 300', 'unprotected 500', 'protected 700', 'unprotected 2800']);
 });
+
+void t.test('each finding that disks differ is announced, also while the VM is unprotected', async (t) => {
+  const watch = new ProtectionWatch(0);
+  const bad = verdict(inSync, inSync, silent);
+  const differs = { ...bad, disksDiffer: [1] };
+  const announced = [bad, differs, differs, bad, differs].map((seen, now) => watch.look(now, seen) !== null);
+  t.same(announced, [true, true, false, false, true]);
+});
