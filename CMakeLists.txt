@@ -23,6 +23,14 @@ elseif(quick_build)
   add_compile_options(-g0)
 endif()
 
+# Debian 13's hardening flags (dpkg-buildflags with hardening=+all): the addon parses untrusted input as root.
+add_compile_options(-fstack-protector-strong -fstack-clash-protection -fcf-protection -Wformat -Werror=format-security)
+add_link_options(-fcf-protection LINKER:-z,relro,-z,now,-z,noexecstack)
+# Fortified calls need optimisation, which most test programs lack, and bypass the sanitizers' interceptors.
+if(NOT FALCON_SANITIZE)
+  set(fortify -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+endif()
+
 # Most of a file's compile time goes into its headers, so a quick build compiles each folder as one unit.
 # These files reuse a local name of a neighbour, and form a second unit of their folder.
 set(second_unit guest_port lan_probe neighbours packet shm_files sim_service stream_feed stream_sender verbs_descriptor verify)
@@ -73,7 +81,7 @@ if(verbs_include AND verbs_library)
   target_link_libraries(falcon_core PUBLIC ${verbs_library})
 endif()
 target_include_directories(falcon_core PUBLIC native)
-target_compile_options(falcon_core PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror)
+target_compile_options(falcon_core PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror ${fortify})
 target_link_libraries(falcon_core PUBLIC Threads::Threads PkgConfig::sodium PkgConfig::lz4 ${aes_library})
 # operator delete(void*, size_t) frees large blocks in pieces (native/os/unmap.h).
 target_link_options(falcon_core PUBLIC LINKER:--wrap=_ZdlPvm)
@@ -117,7 +125,7 @@ if(CMAKE_JS_VERSION)
   set_target_properties(addon_parts PROPERTIES CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
   target_include_directories(addon_parts SYSTEM PUBLIC ${CMAKE_JS_INC} ${addon_api})
   target_compile_definitions(addon_parts PUBLIC NAPI_VERSION=8 NAPI_DISABLE_CPP_EXCEPTIONS NODE_ADDON_API_DISABLE_DEPRECATED)
-  target_compile_options(addon_parts PUBLIC -Wall -Wextra -Wconversion -Wshadow -Werror)
+  target_compile_options(addon_parts PUBLIC -Wall -Wextra -Wconversion -Wshadow -Werror ${fortify})
   target_link_libraries(addon_parts PUBLIC falcon_core)
   add_addon(falcon_addon falcon native/addon/module.cc)
 endif()
@@ -205,7 +213,7 @@ foreach(name ${bench_programs})
   # Each is optimised as a whole, which takes half a minute.
   add_executable(${name} EXCLUDE_FROM_ALL bench/${name}.cc)
   add_dependencies(benches ${name})
-  target_compile_options(${name} PRIVATE -Wall -Wextra -Werror)
+  target_compile_options(${name} PRIVATE -Wall -Wextra -Werror ${fortify})
   target_link_libraries(${name} PRIVATE falcon_core)
 endforeach()
 
