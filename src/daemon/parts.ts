@@ -1,5 +1,6 @@
 /** What a daemon is made of: the engine, and the ports of a real replica around it. */
 import { randomBytes, randomInt } from 'node:crypto';
+import { existsSync } from 'node:fs';
 
 import type { Logger } from 'pino';
 
@@ -260,7 +261,10 @@ export class Parts {
       fail: (why) => this.end(failure(names.in(why))),
       decided: (verdict) => reporting.run(() => this.publish(eventOf(verdict, node.name, view()))),
       announce: (event) =>
-        reporting.run(() => this.publish(clusterEvent(event, members.names, members.self.index, view()))),
+        reporting.run(() => {
+          const awaitsGuest = event.type === 'boot' && existsSync(this.stored.paths.handover);
+          this.publish(clusterEvent(event, members.names, members.self.index, view(), awaitsGuest));
+        }),
       activity: (activity) =>
         reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),
       onVerdictMessage: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),

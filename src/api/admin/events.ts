@@ -3,7 +3,8 @@ import type { Decision, Scope, Severity } from '../../guard/types.js';
 import type { DisruptionRecord } from '../../guest/disruptions.js';
 
 /** Events of the VM as a whole, beside the guard's decisions. Their `source` is `cluster`. */
-export type ClusterEvent = 'failover' | 'boot' | 'halt' | 'unprotected' | 'degraded' | 'protected';
+export type ClusterEvent =
+  'failover' | 'boot' | 'migration' | 'halt' | 'unprotected' | 'degraded' | 'protected';
 
 /** What a replica did, or was asked to do. These are journaled, and do not run `guard.notify`. */
 export type ReplicaEvent =

@@ -10,14 +10,19 @@ const halts: Readonly<Record<HaltCause, string>> = {
   cut: 'its power was cut',
 };
 
+/** `awaitsGuest`: this replica's QEMU starts empty, and receives a running guest from libvirt. */
 export function clusterEvent(
   event: Announcement,
   names: readonly string[],
   self: NodeId,
   view: number,
+  awaitsGuest: boolean,
 ): EventRecord {
   const node = names[self] ?? '';
-  const [detail, reason] = wording(event, names, node);
+  const migrates = event.type === 'boot' && awaitsGuest;
+  const [detail, reason] = migrates
+    ? [`the running VM migrates to ${node}`, 'it is handed over by libvirt']
+    : wording(event, names, node);
   const alarming = event.type === 'unprotected' || event.type === 'degraded';
   return {
     at: new Date().toISOString(),
@@ -27,7 +32,7 @@ export function clusterEvent(
     scope: 'service',
     severity: alarming ? 'recoverable' : 'corrected',
     detail,
-    decision: event.type,
+    decision: migrates ? 'migration' : event.type,
     reason,
     afterMs: 0,
   };
