@@ -100,11 +100,10 @@ class ProtectDemo {
 
   private async protect(domain: Domain): Promise<void> {
     const { stage, host } = this;
-    stage.say('unplugging the USB redirections, as falcon protect --check advises');
-    for (const alias of ['redir0', 'redir1']) await domain.run('detach-device-alias', alias, '--live');
     await stage.checked([
       'protect',
       'shop',
+      '--unplug-usb',
       '--connect',
       host.uri,
       '--dir',

@@ -22,3 +22,16 @@ export async function askToType(
   lines.close();
   if (answer.trim() !== wanted) throw new FalconError('INTERRUPTED', declined);
 }
+
+/** For a terminal. Anything but a yes is a no, also a signal that the command catches. */
+export async function askYesOrNo(question: string, output: Output): Promise<boolean> {
+  output.say(`${question} [y/N]`);
+  const lines = createInterface({ input: process.stdin });
+  const close = (): void => lines.close();
+  const closed = new Promise<string>((resolve) => lines.once('close', () => resolve('')));
+  process.once('SIGINT', close).once('SIGTERM', close);
+  const answer = await Promise.race([lines.question(''), closed]);
+  process.off('SIGINT', close).off('SIGTERM', close);
+  close();
+  return /^y(es)?$/i.test(answer.trim());
+}

@@ -65,7 +65,7 @@ async function protect(host: LibvirtHost): Promise<void> {
         reboot: false,
         drop: [],
       },
-      ...{ cluster, vm, address: { address: guestAddress, prefix: 24 } },
+      ...{ cluster, vm, unplugUsb: null, address: { address: guestAddress, prefix: 24 } },
     },
     output,
   );

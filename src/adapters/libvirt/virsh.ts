@@ -185,6 +185,11 @@ export class Domain {
     return withoutUnusedFeatures(await this.run('dumpxml', '--security-info', ...options[which]));
   }
 
+  /** Plugs a device into the running guest. */
+  async attach(xml: string): Promise<void> {
+    await this.libvirt.run(['attach-device', '--domain', this.id, standardInput, '--live'], { input: xml });
+  }
+
   async setAutostart(on: boolean): Promise<void> {
     await this.run('autostart', ...(on ? [] : ['--disable']));
   }

@@ -5,6 +5,7 @@ import { parseAddress, parseCount } from '../../lib/typed-values.js';
 import { protectDomain } from '../../operations/libvirt/protect.js';
 import { unprotectVm } from '../../operations/libvirt/unprotect.js';
 import type { Command, Options, OptionSpecs } from '../command.js';
+import { askYesOrNo } from '../consent.js';
 import { guestOptions } from '../guest-options.js';
 import {
   clusterOptions,
@@ -49,6 +50,10 @@ export const protect: Command = {
       value: 'NAME',
       help: 'accept a loss that --check lists, such as that of the disk vdb, of nvram or of tpm',
     },
+    'unplug-usb': {
+      type: 'boolean',
+      help: "unplug the domain's idle USB redirections without asking",
+    },
     address: {
       type: 'string',
       value: 'ADDRESS/BITS',
@@ -68,6 +73,7 @@ export const protect: Command = {
       backups: options.value('backups'),
       port: parseCount(options.needed('port'), '--port'),
     };
+    const ask = process.stdin.isTTY ? (question: string) => askYesOrNo(question, output) : null;
     noteAssumptions(options, output);
     return protectDomain(
       {
@@ -77,6 +83,7 @@ export const protect: Command = {
         drop: options.all('drop').flatMap((names) => names.split(',')),
         cluster: clusterSpecOf(options, ''),
         address: address === null ? null : parseAddress(address),
+        unplugUsb: options.flag('unplug-usb') ? 'given' : ask,
         vm,
       },
       output,

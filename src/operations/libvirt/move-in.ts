@@ -20,6 +20,8 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { replicaPlace } from './handover.js';
+import { unplug } from './usb-redirections.js';
+import type { Redirection } from './usb-redirections.js';
 
 /**
  * Afterwards the first node's QEMU holds the guest, paused, and its images equal the domain's disks. The domain is paused and
@@ -29,6 +31,7 @@ import { replicaPlace } from './handover.js';
 export async function moveIn(
   domain: Domain,
   disks: readonly DomainDisk[],
+  redirections: readonly Redirection[],
   cluster: OpenCluster,
   report: Report,
 ): Promise<number | null> {
@@ -40,6 +43,7 @@ export async function moveIn(
   for (const [index, disk] of disks.entries())
     await startMirror(domain, disk, diskPlaces(place, node)[index]!.path, index);
   await awaitMirrors(domain, report);
+  await unplug(domain, redirections);
   const { pid } = (await statusOf(cluster, node.name)).guest;
   try {
     const socket = await connected(paths.incomingSocket);

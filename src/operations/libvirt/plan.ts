@@ -28,11 +28,14 @@ import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
 import { findAddress, inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
 import { compareDefinitions, inspectStorage } from './inspect-storage.js';
 import type { PlannedDisk } from './inspect-storage.js';
+import { planUnplugging, unpluggingLines, withoutRedirections } from './usb-redirections.js';
+import type { Redirection, UnplugConsent } from './usb-redirections.js';
 
 export interface ProtectChoices {
   readonly cluster: ClusterSpec;
   /** null: libvirt is asked. */
   readonly address: HostAddress | null;
+  readonly unplugUsb: UnplugConsent;
   /** Further fields of the configuration's `vm` section. */
   readonly vm: { readonly qemu: string | null };
 }
@@ -51,6 +54,8 @@ export interface ProtectPlan {
   readonly flash: DomainFlash | null;
   /** The file with the TPM's state, if that is read after the shutdown. */
   readonly tpmFile: string | null;
+  /** Unplugged just before the guest is migrated. */
+  readonly redirections: readonly Redirection[];
 }
 
 /** null: an obstacle leaves nothing to plan. Errors: LIBVIRT_FAILED, QMP_FAILED, IMAGE_UNUSABLE. */
@@ -67,6 +72,7 @@ export async function planProtection(
   const [live, next] = [new DomainXml(await domain.xml('live')), new DomainXml(await domain.xml('next'))];
   const xml = reboots ? next : live;
   compareDefinitions(xml, reboots ? live : next, findings);
+  const redirections = reboots ? [] : await planUnplugging(domain, live, choices.unplugUsb, findings);
   const machineType = xml.find('os', 'type')?.getAttribute('machine') ?? '';
   fitDomain(xml, machineTypesOf(binaryOf({ ...choices.vm, domain: { machineType } }, true)), findings);
   const storage = await inspectStorage(domain, xml, findings);
@@ -85,9 +91,9 @@ export async function planProtection(
   inspectKernel(source, findings);
   const guest = await inspectGuest({ domain, xml, source, hosts, isActive, qemu: choices.vm.qemu, findings });
   const { line, accelerator, cpuModel } = guest;
-  const definition = reboots ? xml.toString() : await domain.xml('migratable');
+  const definition = reboots ? xml.toString() : withoutRedirections(await domain.xml('migratable'));
   const plan = {
-    ...{ reboots, source, definition },
+    ...{ reboots, source, definition, redirections },
     spec: { ...hosts.spec, autoAccelerator: false, holdsAddress: isActive },
     machine: {
       name: info.name,
@@ -197,6 +203,7 @@ export function describePlan({
   spec,
   reboots,
   tpmFile,
+  redirections,
 }: ProtectPlan): string[] {
   const firmware = flash === null ? 'BIOS' : `UEFI${flash.secureBoot ? ' with Secure Boot' : ''}`;
   return [
@@ -207,6 +214,7 @@ export function describePlan({
     ),
     ...(flash?.variables == null ? [] : ['copy: the firmware and its UEFI variables']),
     ...(source.tpm === null || (reboots && tpmFile === null) ? [] : ['copy: the TPM and its keys']),
+    ...unpluggingLines(redirections),
     ...(qxlBytesOf(machine) === 0 ? [] : [qxlCost]),
     ...spec.bridges.map((port, index) => `network: ${source.nics[index]?.mac} on ${port}`),
   ].map(oneLine);

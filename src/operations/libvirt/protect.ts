@@ -41,6 +41,7 @@ import { describePlan, planProtection } from './plan.js';
 import type { ProtectPlan, ProtectChoices } from './plan.js';
 import { readFiles } from './read-files.js';
 import { shutDownWithDisks } from './shut-down.js';
+import { confirmUnplugging, plugBack } from './usb-redirections.js';
 
 export interface ProtectParams extends Omit<ProtectChoices, 'cluster'> {
   readonly domain: string;
@@ -106,6 +107,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
       output.out(`${info.name} can be protected${params.reboot ? ' with a reboot' : ' while it runs'}`);
       return exitCodes.ok;
     }
+    await confirmUnplugging(plan.redirections, params.unplugUsb);
     if (hasOnlyFormerMembers(directory))
       output.say(`the data of former members is now in ${renameAside(directory, `${directory}.removed`)}`);
     await moveOrWithdraw(job, plan);
@@ -174,6 +176,7 @@ async function moveOrWithdraw(job: Job, plan: ProtectPlan): Promise<void> {
     try {
       await withdraw(job);
       if (wasRunning && (await job.domain.state()) === 'off') await job.domain.run('start');
+      await plugBack(job.domain, plan.redirections, job.output);
       job.output.say(`${job.info.name} stays under libvirt`);
     } catch (second) {
       job.output.say(`${job.info.name} may be paused or off: run this command again (${messageOf(second)})`);
@@ -191,7 +194,7 @@ async function copyLive(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
   const blocking = await blockingDefinition(job, plan);
   const progress = new Progress(output, interrupt);
   const sources = plan.disks.flatMap(({ from }) => ('node' in from ? [from] : []));
-  const pid = await moveIn(domain, sources, cluster, (line) => {
+  const pid = await moveIn(domain, sources, plan.redirections, cluster, (line) => {
     interrupt.check();
     progress.report(line);
   });
