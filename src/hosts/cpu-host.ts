@@ -6,7 +6,8 @@ import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError } from '../lib/errors.js';
 import { needsNewerQemu } from '../lib/machine-types.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
-import { SshSession } from './ssh.js';
+import { sessionWith } from './ssh.js';
+import type { SshSession } from './ssh.js';
 
 export interface CpuHost {
   readonly name: string;
@@ -19,7 +20,7 @@ export interface CpuHost {
 export const thisCpuHost: CpuHost = { name: 'this host', cpu: probeCpu, offer: probeOffer };
 
 export function cpuHostAt(ssh: string, name: string = ssh): CpuHost {
-  const session = new SshSession(ssh);
+  const session = sessionWith(ssh);
   return {
     name,
     cpu: (spec) => cpuThere(session, spec),

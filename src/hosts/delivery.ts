@@ -17,11 +17,11 @@ import { keepTail } from '../lib/processes.js';
 import type { Reading } from '../lib/step-status.js';
 import type { HostSurvey } from './host-requests.js';
 import { arriving } from './requests.js';
-import { endOfSsh, SshSession, startSsh } from './ssh.js';
+import { endOfSsh, sessionWith, startOn } from './ssh.js';
 
 /** Errors: HOST_UNREACHABLE, VERSION_MISMATCH if Falcon there could not read what is made here. */
 export async function surveyHost(ssh: string): Promise<HostSurvey> {
-  const survey = await new SshSession(ssh).request('survey', {}, bounds.hostFactsMs);
+  const survey = await sessionWith(ssh).request('survey', {}, bounds.hostFactsMs);
   const { storage } = survey.formats;
   const written = formats.storage.newest;
   if (!includes(storage, written))
@@ -32,10 +32,20 @@ export async function surveyHost(ssh: string): Promise<HostSurvey> {
   return survey;
 }
 
+/** The address that the host uses towards `to`; null: it has no route, or an older release. Errors: HOST_UNREACHABLE. */
+export async function routeFrom(ssh: string, to: string): Promise<string | null> {
+  try {
+    return await sessionWith(ssh).request('route', { to }, bounds.hostFactsMs);
+  } catch (error) {
+    if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
+    throw error;
+  }
+}
+
 /** Returns the free MiB. Errors: HOST_UNREACHABLE, USAGE, NOT_PRIVATE, HOST_RESTRICTED. */
 export async function surveyStorage(ssh: string, path: string): Promise<number> {
   try {
-    return (await new SshSession(ssh).request('storage', { path }, bounds.hostFactsMs)).freeMiB;
+    return (await sessionWith(ssh).request('storage', { path }, bounds.hostFactsMs)).freeMiB;
   } catch (error) {
     const { code, detail } = asFalconError(error);
     throw code === 'HOST_UNREACHABLE' ? error : new FalconError(code, `${ssh}: ${detail}`, { cause: error });
@@ -47,7 +57,7 @@ export async function holderThere(
   ssh: string,
   place: { readonly bridge: string; readonly address: string },
 ): Promise<string | null> {
-  return await new SshSession(ssh).request('holder', place, bounds.hostFactsMs);
+  return await sessionWith(ssh).request('holder', place, bounds.hostFactsMs);
 }
 
 interface Delivered {
@@ -60,7 +70,7 @@ function targetsOf(nodes: readonly NodeConfig[]): Delivered[] {
 }
 
 function tell(method: 'accept' | 'refuse', { config }: ClusterPlace, { ssh }: Delivered): Promise<unknown> {
-  return new SshSession(ssh).request(method, { cluster: config.cluster }, bounds.hostFactsMs);
+  return sessionWith(ssh).request(method, { cluster: config.cluster }, bounds.hostFactsMs);
 }
 
 /** To the hosts of all `nodes`, or to none. No host takes it for a cluster yet. Errors: HOST_UNREACHABLE, CLUSTER_EXISTS, MEDIA_INVALID. */
@@ -141,7 +151,7 @@ function send(
   files: readonly string[],
   count: (bytes: number) => void,
 ): Promise<void> {
-  const remote = startSsh(ssh, ['falcon-host', ...command]);
+  const remote = startOn(ssh, ['falcon-host', ...command]);
   const words = ['--create', '--sparse', ...files];
   const tar = spawn('tar', words, { stdio: ['ignore', 'pipe', 'ignore'] });
   // Either process tells by its end what has gone wrong.

@@ -268,6 +268,11 @@ export const hostRequests = {
     }),
     result: returns<HostLink | null>('`{nic, bitsPerSecond, carriesLan}`; `null`: it is unknown'),
   },
+  route: {
+    description: "Look up which of the host's addresses it uses towards another machine.",
+    params: z.object({ to: ipAddress.describe("That machine's address.") }),
+    result: returns<string | null>('the address; `null`: there is no route'),
+  },
   health: {
     description: "The health check of a fleet's manager.",
     params: none,

@@ -11,7 +11,7 @@ import type { Activity } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf } from '../lib/errors.js';
 import { clusterHere } from './hosted.js';
-import { defaultSshPort } from './ssh.js';
+import { defaultSshPort } from './this-machine.js';
 import { hostedClusters } from './unit.js';
 
 /**

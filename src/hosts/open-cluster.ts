@@ -14,7 +14,7 @@ import type { Host } from './host.js';
 import { isHere } from './launch.js';
 import { LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
-import { SshSession } from './ssh.js';
+import { sessionWith, SshSession } from './ssh.js';
 import { hostedClusters } from './unit.js';
 
 export interface OpenCluster extends ClusterPlace {
@@ -48,12 +48,17 @@ export function withHosts(place: ClusterPlace): OpenCluster {
       const own = ssh === null ? place : ownPart(place, node);
       const host =
         own === null
-          ? new RemoteHost(new SshSession(ssh ?? ''), place.config.cluster, name, boundsOf(place))
+          ? new RemoteHost(sessionOf(node), place.config.cluster, name, boundsOf(place))
           : new LocalHost(own, node, say);
       hosts.set(name, host);
       return host;
     },
   };
+}
+
+/** Only a node with an address of this machine can be this machine, and that test is the cheaper one. */
+function sessionOf(node: NodeConfig): SshSession {
+  return isHere(node) ? sessionWith(node.ssh ?? '') : new SshSession(node.ssh ?? '');
 }
 
 /**

@@ -8,6 +8,7 @@ import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { holderOf } from '../adapters/host/address-probe.js';
 import { bridgesHere, onNetwork } from '../adapters/host/bridge.js';
 import { linkAt } from '../adapters/host/link-speed.js';
+import { sourceAddressFor } from '../adapters/host/route.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
@@ -37,8 +38,8 @@ import { clusterHere, replicaHere } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
-import { defaultSshPort } from './ssh.js';
 import { ArrivingDisks, freeMiBOf, putStorageAside } from './storage.js';
+import { defaultSshPort } from './this-machine.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
@@ -81,6 +82,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   },
   storage: ({ path }) => ({ freeMiB: freeMiBOf(path) }),
   link: ({ address, bridges }) => linkAt(address, bridges),
+  route: ({ to }) => sourceAddressFor(to),
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
   activity: ({ address, port = defaultSshPort }) => activityOf(address, port),

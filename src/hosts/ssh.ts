@@ -14,6 +14,7 @@ import { keepTail } from '../lib/processes.js';
 import { quoted } from '../lib/shell.js';
 import { parseDestination } from '../lib/ssh-destination.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
+import { defaultSshPort, ownAddressOf, printedBy } from './this-machine.js';
 
 /** No question is asked that a script could not answer, and a machine that is gone is noticed. */
 const options = [
@@ -48,8 +49,6 @@ function sshCommand(destination: string, words: readonly string[]): [program: st
   return [program, [...args, command]];
 }
 
-export const defaultSshPort = 22;
-
 /** The port that ssh would connect to, also if its configuration sets it. Makes no connection. */
 export function sshPort(destination: string): Promise<number> {
   const [program, args] = sshTo(destination, ['-G']);
@@ -65,6 +64,38 @@ export function startSsh(destination: string, words: readonly string[]): Ssh {
   const [program, args] = sshCommand(destination, words);
   // Ctrl-C is this process's affair: what was begun there is done to its end.
   return spawn(program, args, { stdio: ['pipe', 'pipe', 'pipe'], detached: true });
+}
+
+const ownAddresses = new Map<string, string | null>();
+
+/**
+ * The address of `destination`, if that is this machine and this process is root; else null. It may wait for a name
+ * server, so it is for commands and not for daemons. Errors: USAGE.
+ */
+export function ownAddressAt(destination: string): string | null {
+  if (process.geteuid?.() !== 0) return null;
+  if (!ownAddresses.has(destination))
+    ownAddresses.set(destination, ownAddressOf(destination, printedBy(...sshTo(destination, ['-G']))));
+  return ownAddresses.get(destination) ?? null;
+}
+
+/** Runs `words` on this machine as sshd would for a connection to `address`. */
+export function startHere(address: string, words: readonly string[]): Ssh {
+  const env = { ...process.env, SSH_CONNECTION: `${address} 0 ${address} ${defaultSshPort}` };
+  return spawn('sh', ['-c', 'exec "$@"', 'sh', ...words], { stdio: 'pipe', detached: true, cwd: '/', env });
+}
+
+/** As `startSsh`, but without ssh if the destination is this machine. For commands. */
+export function startOn(destination: string, words: readonly string[]): Ssh {
+  const address = ownAddressAt(destination);
+  return address === null ? startSsh(destination, words) : startHere(address, words);
+}
+
+export const serveWords = ['falcon-host', 'serve'] as const;
+
+/** A command's session with a host, which may be this machine. */
+export function sessionWith(destination: string): SshSession {
+  return new SshSession(destination, () => startOn(destination, serveWords));
 }
 
 /** As `startSsh`, and as the user that logs in. */
@@ -151,7 +182,7 @@ export class SshSession {
   hasAnswered = false;
 
   /** `start`: another way to run `falcon-host serve`. */
-  constructor(destination: string, start = (): Ssh => startSsh(destination, ['falcon-host', 'serve'])) {
+  constructor(destination: string, start = (): Ssh => startSsh(destination, serveWords)) {
     this.destination = destination;
     this.start = start;
   }

@@ -7,7 +7,7 @@ import { z } from 'zod';
 
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
-import { startSsh, startSshAsUser } from '../../hosts/ssh.js';
+import { startOn, startSshAsUser } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { oneLine } from '../../lib/one-line.js';
@@ -41,7 +41,7 @@ export async function atRepository(
 ): Promise<PointReport[]> {
   const ssh = target.ssh ?? host;
   if (ssh === null) return here(target.directory);
-  const start = target.ssh === null ? startSsh : startSshAsUser;
+  const start = target.ssh === null ? startOn : startSshAsUser;
   const child = start(ssh, ['falcon', 'points', verb, target.directory, ...words, '--json']);
   child.stdin.end();
   createInterface(child.stderr).on('line', (line) => line.startsWith('falcon: ') || say(oneLine(line)));

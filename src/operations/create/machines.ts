@@ -1,15 +1,17 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
+import { clusterSizes } from '../../api/config/config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
-import { surveyHost, surveyStorage } from '../../hosts/delivery.js';
+import { routeFrom, surveyHost, surveyStorage } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
+import { isLoopback } from '../../hosts/this-machine.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
-import { pathsProtocol } from '../../paths/pairs.js';
+import { addressesOf, pathsProtocol } from '../../paths/pairs.js';
 import type { Output } from '../output.js';
 import { requireReleases } from './releases.js';
 
@@ -62,7 +64,11 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   const { machines: given, witnesses = [], bridges } = wanted;
   if (given.length === 0 && bridges.length > 0) throw new FalconError('USAGE', '--bridge is for --host');
   if (given.length === 0 && witnesses.length > 0) throw new FalconError('USAGE', '--witness needs --host');
-  const surveyed = await Promise.all([...given, ...witnesses].map(survey));
+  requireMajority(given.length + witnesses.length);
+  const reached = await Promise.all([...given, ...witnesses].map(survey));
+  const surveyed = await Promise.all(
+    reached.map((one) => withLanAddress(one, peersOf(one, reached), output)),
+  );
   const guests = surveyed.slice(0, given.length);
   for (const one of guests) {
     checkBridges(one, bridges);
@@ -88,6 +94,36 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
   const outdated = surveyed.filter((one) => !knowsPaths(one)).map(({ ssh }) => ssh);
   return { machines, kvm, surveys: guests, isolated, older, outdated };
+}
+
+/** Errors: CONFIG_INVALID. */
+function requireMajority(hosts: number): void {
+  if (hosts === 0 || !clusterSizes.some((size) => size === hosts + 1)) return;
+  const why = `${hosts} hosts have no majority when half of them fail: add one with --witness or --host`;
+  throw new FalconError('CONFIG_INVALID', why, { path: 'nodes' });
+}
+
+/** The known addresses of the other hosts. Those that ssh has reached come first. */
+function peersOf(one: Surveyed, all: readonly Surveyed[]): string[] {
+  const others = all.filter((other) => other !== one);
+  return [...others.map((other) => other.survey.address), ...others.map(({ address }) => address)].filter(
+    isReachable,
+  );
+}
+
+/**
+ * Debian and Ubuntu resolve a host's own name to 127.0.1.1, and sudo hides the address that ssh has reached. Such a host
+ * gets the address that it uses towards the others, and preferably not the one on the replication network.
+ */
+async function withLanAddress(one: Surveyed, peers: readonly string[], output?: Output): Promise<Surveyed> {
+  const { ssh, survey: found } = one;
+  if (isReachable(found.address)) return one;
+  const sources = (await Promise.all(peers.map((peer) => routeFrom(ssh, peer)))).filter(isReachable);
+  const address = sources.find((source) => source !== one.address) ?? sources[0];
+  if (address !== undefined) return { ...one, survey: { ...found, address } };
+  if (peers.length > 0 && one.address !== null && found.address !== null && isLoopback(found.address))
+    output?.say(`warning: ${ssh} is the loopback address ${found.address}, so it has only ${one.address}`);
+  return one;
 }
 
 /** Errors: USAGE. */
@@ -116,7 +152,8 @@ export async function findReplacement(
   host: string,
 ): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks' | 'port'>> {
   const { cluster, nodes } = config;
-  const found = await survey(host);
+  const peers = nodes.flatMap((node) => (node.ssh === sshBefore ? [] : addressesOf(node).toReversed()));
+  const found = await withLanAddress(await survey(host), peers);
   requireReleases(config, { older: [], outdated: knowsPaths(found) ? [] : [found.ssh] });
   // A cluster without any may have members of a release that knows none.
   const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
@@ -141,12 +178,7 @@ function knowsPaths({ survey: { formats } }: Surveyed): boolean {
 
 /** A name of the machine on which this runs often means this one alone. */
 function isReachable(address: string | null): address is string {
-  return (
-    address !== null &&
-    !address.startsWith('127.') &&
-    address !== '::1' &&
-    ipAddress.safeParse(address).success
-  );
+  return address !== null && !isLoopback(address) && ipAddress.safeParse(address).success;
 }
 
 /** The address that ssh has reached, if it is a second one. Hosts behind one forwarder may all report the same. */
@@ -165,9 +197,12 @@ function fallbackOf(
 
 function addressOf({ ssh, address, survey: { address: reached } }: Surveyed): string {
   const found = address ?? reached;
-  if (found === null || found.startsWith('127.') || (address === null && !isReachable(found)))
-    throw new FalconError('USAGE', `at which IP address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`);
-  return found;
+  if (found !== null && !isLoopback(found) && (address !== null || isReachable(found))) return found;
+  const cause = found !== null && isLoopback(found) ? `${found} is a loopback address: ` : '';
+  throw new FalconError(
+    'USAGE',
+    `${cause}at which IP address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`,
+  );
 }
 
 function split(host: string): [ssh: string, address: string | null] {

@@ -3,7 +3,8 @@ import { parseConfig } from '../../api/config/config.js';
 import type { FleetStatus, FleetVm } from '../../api/admin/fleet.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/ssh.js';
+import type { SshSession } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { cpuMismatch, dependsOnHost, isVcpu } from '../../lib/cpu.js';
 import type { CpuReport, CpuSpec, Vcpu } from '../../lib/cpu.js';
@@ -96,7 +97,7 @@ export async function reportUnfitVms(
 ): Promise<void> {
   for (const { name, reach, provider } of hosts) {
     if (provider !== 'kvm') continue;
-    const session = new SshSession(reach);
+    const session = sessionWith(reach);
     for (const vm of vms) {
       const member = memberToAsk(vm);
       if (member?.host !== name) continue;

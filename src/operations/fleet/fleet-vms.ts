@@ -10,7 +10,7 @@ import { cpuHostAt } from '../../hosts/cpu-host.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import type { CpuSpec } from '../../lib/cpu.js';
@@ -128,7 +128,7 @@ export async function removeVm(fleet: OpenCluster, name: string): Promise<void> 
   const { hosts, vms } = await fleetStatus(fleet);
   const vm = vms.find((one) => one.name === name);
   const host = hosts.find((one) => one.name === vm?.members[0]?.host);
-  const alone = vm?.members.length === 1 && host?.provider === 'kvm' ? new SshSession(host.reach) : null;
+  const alone = vm?.members.length === 1 && host?.provider === 'kvm' ? sessionWith(host.reach) : null;
   // Its host has to hear that it starts the VM by itself again: better to fail before anything has changed.
   await alone?.request('clusters', {}, boundsOf(fleet).adminSlowMs);
   await orderFleet(fleet, { type: 'remove-vm', vm: name });
@@ -223,7 +223,7 @@ async function homeOf({ config, host }: OpenCluster): Promise<string | null> {
 
 /** Whether this machine starts the VM by itself after a boot. Returns whether the manager's permission was needed before. */
 async function letStart({ ssh }: NodeConfig, cluster: string, always: boolean): Promise<boolean> {
-  const said = await new SshSession(ssh ?? '').request('permit', { cluster, always }, bounds.adminSlowMs);
+  const said = await sessionWith(ssh ?? '').request('permit', { cluster, always }, bounds.adminSlowMs);
   return said.needed;
 }
 

@@ -3,7 +3,7 @@ import type { HostLink } from '../../adapters/host/link-speed.js';
 import { sampleLoad } from '../../adapters/libvirt/domain-load.js';
 import type { DomainLoad } from '../../adapters/libvirt/domain-load.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { formatBytes, tenths } from '../../lib/units.js';
@@ -47,7 +47,7 @@ async function membersOf(spec: ClusterSpec): Promise<Member[]> {
         return {
           ssh,
           vm,
-          link: await new SshSession(ssh).request('link', { address, bridges }, bounds.hostFactsMs),
+          link: await sessionWith(ssh).request('link', { address, bridges }, bounds.hostFactsMs),
         };
       } catch (error) {
         if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;

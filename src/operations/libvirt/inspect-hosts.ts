@@ -5,6 +5,7 @@ import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { holderThere } from '../../hosts/delivery.js';
 import { isHere } from '../../hosts/launch.js';
+import { ownAddressAt } from '../../hosts/ssh.js';
 import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
 import { parseAddress } from '../../lib/typed-values.js';
@@ -38,7 +39,9 @@ export async function inspectHosts(
     const { machines, kvm, isolated } = await findMachines(spec, output);
     if (!spec.unchecked) obstacles.push(...isolated.map((what) => ({ what, remedy: anotherBridge })));
     const guests = machines.filter(({ vm }) => vm);
-    const own = guests.findIndex(isHere);
+    // An address may be mistyped, which the rehearsal reports.
+    const named = guests.findIndex(({ ssh }) => ownAddressAt(ssh) !== null);
+    const own = named < 0 ? guests.findIndex(isHere) : named;
     if (own < 0)
       obstacles.push({ what: "the domain's host is not among the hosts", remedy: 'add it with --host' });
     const ordered = spec.machines.toSorted(

@@ -6,7 +6,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { nodePaths } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { runHostScript, stopDaemons } from '../../api/host/lifecycle.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/ssh.js';
 import { messageOf } from '../../lib/errors.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { repositoryRoot } from '../../lib/root.js';
@@ -25,7 +25,7 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
   try {
     if (node.ssh !== null) {
       const params = { cluster: config.cluster, config };
-      const aside = await new SshSession(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
+      const aside = await sessionWith(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
       if (aside !== null)
         output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage} on ${node.ssh}`);
       return;

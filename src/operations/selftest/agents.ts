@@ -8,7 +8,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
 import type { Relayed } from '../../hosts/selftest/relay.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith, SshSession } from '../../hosts/ssh.js';
 import type { Ssh } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -38,7 +38,7 @@ export class Agents {
     const { nodes } = place.config;
     this.place = place;
     this.all = hasMachines(place)
-      ? nodes.map((node) => ({ session: new SshSession(node.ssh!), nodes: [node] }))
+      ? nodes.map((node) => ({ session: sessionWith(node.ssh!), nodes: [node] }))
       : [{ session: new SshSession('this machine', serveHere), nodes }];
   }
 
