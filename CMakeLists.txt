@@ -113,6 +113,12 @@ function(add_addon target name)
   target_link_libraries(${target} PRIVATE addon_parts ${CMAKE_JS_LIB})
 endfunction()
 
+# Starts QEMU and swtpm under Landlock. It needs only the host's glibc.
+add_executable(falcon-confine native/confine/main.cc native/confine/landlock.cc)
+target_include_directories(falcon-confine PRIVATE native)
+target_compile_options(falcon-confine PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror -fno-exceptions ${fortify})
+target_link_options(falcon-confine PRIVATE -static-libstdc++ -static-libgcc)
+
 # The addon, when cmake-js drives the build. The simulator is only in the addon for tests.
 if(CMAKE_JS_VERSION)
   file(GLOB addon_sources CONFIGURE_DEPENDS native/addon/*.cc)
@@ -128,6 +134,7 @@ if(CMAKE_JS_VERSION)
   target_compile_options(addon_parts PUBLIC -Wall -Wextra -Wconversion -Wshadow -Werror ${fortify})
   target_link_libraries(addon_parts PUBLIC falcon_core)
   add_addon(falcon_addon falcon native/addon/module.cc)
+  add_dependencies(falcon_addon falcon-confine)
 endif()
 
 # The package that npm installs has neither tests nor benchmarks.
