@@ -65,27 +65,54 @@ Napi::Value ListenAt(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), fd.Release());
 }
 
-// receiveDescriptors(path, limitMs): those of the first message; null if nobody listens.
+// Waits in the thread pool, since the other end may not respond.
+class Receiver : public Napi::AsyncWorker {
+ public:
+  Receiver(Napi::Env env, std::string path, int64_t limit_ms)
+      : AsyncWorker(env), result_(env), path_(std::move(path)), limit_ms_(limit_ms) {}
+
+  [[nodiscard]] Napi::Promise promise() const { return result_.Promise(); }
+
+ private:
+  void Execute() override {
+    const UniqueFd fd = SocketAt(path_, connect, {limit_ms_ / 1000, limit_ms_ % 1000 * 1000});
+    char byte = 0;
+    iovec piece{&byte, sizeof byte};
+    alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(int) * kDescriptorsMax)> control{};
+    msghdr message{};
+    message.msg_iov = &piece;
+    message.msg_iovlen = 1;
+    message.msg_control = control.data();
+    message.msg_controllen = control.size();
+    if (!fd.valid() || TEMP_FAILURE_RETRY(recvmsg(fd.get(), &message, MSG_CMSG_CLOEXEC)) < 0)
+      return SetError(errno == EAGAIN ? "it does not respond" : ErrnoText(path_, errno));
+    const cmsghdr* header = CMSG_FIRSTHDR(&message);
+    if (header == nullptr || header->cmsg_type != SCM_RIGHTS)
+      return SetError("it has closed its socket");
+    fds_.resize((header->cmsg_len - CMSG_LEN(0)) / sizeof(int));
+    std::memcpy(fds_.data(), CMSG_DATA(header), fds_.size() * sizeof(int));
+  }
+
+  void OnOK() override { result_.Resolve(ArrayOf(Env(), fds_)); }
+
+  void OnError(const Napi::Error& error) override {
+    error.Set("code", "VM_LINK");
+    result_.Reject(error.Value());
+  }
+
+  Napi::Promise::Deferred result_;
+  std::string path_;
+  int64_t limit_ms_;
+  std::vector<int> fds_;
+};
+
+// receiveDescriptors(path, limitMs): a promise of those in the first message.
 Napi::Value ReceiveDescriptors(const Napi::CallbackInfo& info) {
-  const std::string path = info[0].As<Napi::String>();
-  const int64_t limit_ms = info[1].ToNumber().Int64Value();
-  const UniqueFd fd = SocketAt(path, connect, {limit_ms / 1000, limit_ms % 1000 * 1000});
-  if (!fd.valid() && (errno == ENOENT || errno == ECONNREFUSED)) return info.Env().Null();
-  char byte = 0;
-  iovec piece{&byte, sizeof byte};
-  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(int) * kDescriptorsMax)> control{};
-  msghdr message{};
-  message.msg_iov = &piece;
-  message.msg_iovlen = 1;
-  message.msg_control = control.data();
-  message.msg_controllen = control.size();
-  if (!fd.valid() || TEMP_FAILURE_RETRY(recvmsg(fd.get(), &message, MSG_CMSG_CLOEXEC)) < 0)
-    return Refuse(info.Env(), "receive from " + path);
-  const cmsghdr* header = CMSG_FIRSTHDR(&message);
-  if (header == nullptr || header->cmsg_type != SCM_RIGHTS) return ArrayOf(info.Env(), {});
-  std::vector<int> fds((header->cmsg_len - CMSG_LEN(0)) / sizeof(int));
-  std::memcpy(fds.data(), CMSG_DATA(header), fds.size() * sizeof(int));
-  return ArrayOf(info.Env(), fds);
+  // It deletes itself.
+  auto* receiver =
+      new Receiver(info.Env(), info[0].As<Napi::String>(), info[1].ToNumber().Int64Value());
+  receiver->Queue();
+  return receiver->promise();
 }
 
 }  // namespace

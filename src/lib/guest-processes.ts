@@ -1,47 +1,58 @@
-/** The QEMU and the swtpm of a replica. They outlive its daemon, so they are recognised by their arguments. */
+/** The QEMU and the swtpm of a replica. They outlive its daemon, so they are recognised by their users and their arguments. */
 import { createHash } from 'node:crypto';
 
 import { bounds } from './bounds.js';
 import { FalconError } from './errors.js';
-import { readTrimmed } from './optional-file.js';
-import { findProcesses, signal } from './processes.js';
+import { findOwn, hasEnded, signalProcess } from './process-identity.js';
+import type { ProcessId, Wanted } from './process-identity.js';
 import { waitUntil } from './time.js';
 
-/** Of swtpm's messages. `vmSocket` is the replica's, here and below. */
+/** What tells them from all other processes. */
+export interface GuestIdentity {
+  /** The replica's. */
+  readonly vmSocket: string;
+  /** Of QEMU and of swtpm; null: they keep the daemon's. */
+  readonly user: number | null;
+  readonly tpmUser?: number | null;
+}
+
+/** Of swtpm's messages. */
 export function swtpmPrefix(vmSocket: string): string {
   return `swtpm-${createHash('sha256').update(vmSocket).digest('hex').slice(0, 12)}: `;
 }
 
-export function findQemu(vmSocket: string): number[] {
+export function findQemu({ vmSocket, user }: GuestIdentity): ProcessId[] {
   const option = `,falcon=${vmSocket.replaceAll(',', ',,')}`;
   const isIts = (arg: string): boolean => arg.endsWith(option) || arg.includes(`${option},falcon-`);
-  return findProcesses('', (args) => args.includes('-netdev') && args.some(isIts));
+  return findAs(user, { matches: (args) => args.includes('-netdev') && args.some(isIts) });
 }
 
-export function findSwtpm(vmSocket: string): number[] {
+export function findSwtpm({ vmSocket, tpmUser = null }: GuestIdentity): ProcessId[] {
   const prefix = `prefix=${swtpmPrefix(vmSocket)}`;
-  return findProcesses('swtpm', (args) => args.some((arg) => arg.endsWith(prefix)));
+  return findAs(tpmUser, { program: 'swtpm', matches: (args) => args.some((arg) => arg.endsWith(prefix)) });
 }
 
-export function findGuestProcesses(vmSocket: string): number[] {
-  return [...findQemu(vmSocket), ...findSwtpm(vmSocket)];
+/** It has the daemon's user while it starts, and for good if the daemon may not change users. */
+function findAs(user: number | null, wanted: Omit<Wanted, 'owner'>): ProcessId[] {
+  // In this order, a process that changes its user in between is found.
+  const starting = findOwn({ ...wanted, owner: 'operator' });
+  const started = user === null ? [] : findOwn({ ...wanted, owner: user });
+  return started.length > 0 ? started : starting;
 }
 
-/** It has closed its files too, which it does long after its arguments are gone. */
-export function hasEnded(pid: number): boolean {
-  const status = readTrimmed(`/proc/${pid}/status`);
-  return status === null || (/^State:\s+[ZX]/m.test(status) && /^Threads:\s+[01]$/m.test(status));
+export function findGuestProcesses(guest: GuestIdentity): ProcessId[] {
+  return [...findQemu(guest), ...findSwtpm(guest)];
 }
 
 /** Errors: STOP_FAILED. */
-export async function endGuestProcesses(vmSocket: string, node: string): Promise<void> {
-  const found = findGuestProcesses(vmSocket);
+export async function endGuestProcesses(guest: GuestIdentity, node: string): Promise<void> {
+  const found = findGuestProcesses(guest);
   const limits = [
     ['SIGTERM', bounds.guestStopMs],
     ['SIGKILL', bounds.guestKillMs],
   ] as const;
   for (const [name, timeoutMs] of limits) {
-    for (const pid of found) if (!hasEnded(pid)) signal(pid, name);
+    for (const one of found) signalProcess(one, name);
     if (await waitUntil(() => found.every(hasEnded), { timeoutMs, everyMs: bounds.guestEndLookMs })) return;
   }
   throw new FalconError('STOP_FAILED', `${node}: QEMU outlived SIGKILL`);

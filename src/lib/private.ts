@@ -16,7 +16,7 @@ const writableBy = { group: 0o020, all: 0o002 } as const;
 const sticky = 0o1000;
 
 /** This process, root, and whoever became root by sudo: they may do all that this process does, anyway. */
-function isTrusted(uid: number): boolean {
+export function isTrusted(uid: number): boolean {
   const self = process.geteuid?.() ?? uid;
   return uid === 0 || uid === self || (self === 0 && String(uid) === process.env['SUDO_UID']);
 }

@@ -1,9 +1,4 @@
-/**
- * Other processes: those that run, looked at through /proc, and what programs say.
- *
- * A pid in a file proves nothing: the process may be gone and its number may be another's. So a process is
- * known by what it was started with, and nothing is signalled that does not match.
- */
+/** Other processes: what /proc shows of a pid, and what programs print. process-identity.ts recognises Falcon's own. */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream';
@@ -25,37 +20,9 @@ export function commandLine(pid: number): string[] | null {
   }
 }
 
-/** True if the arguments of `pid` contain `words`, in this order and next to each other. */
-export function runsWith(pid: number, words: readonly string[]): boolean {
-  const args = commandLine(pid);
-  return args !== null && hasWords(args, words);
-}
-
+/** True if `args` contain `words`, in this order and next to each other. */
 export function hasWords(args: readonly string[], words: readonly string[]): boolean {
   return args.some((_, start) => words.every((word, i) => args[start + i] === word));
-}
-
-/**
- * Pids of all live processes whose program's name starts with `program` and whose arguments are the ones. A text is looked
- * for anywhere in them: that is for showing what runs, and too little to end it.
- */
-export function findProcesses(
-  program: string,
-  wanted: string | ((args: readonly string[]) => boolean),
-): number[] {
-  const matches =
-    typeof wanted === 'string'
-      ? (args: readonly string[]) => args.some((arg) => arg.includes(wanted))
-      : wanted;
-  const found: number[] = [];
-  for (const name of readdirSync('/proc')) {
-    if (!/^[0-9]+$/.test(name)) continue;
-    const args = commandLine(Number(name));
-    if (args === null) continue;
-    const base = (args[0] ?? '').split('/').at(-1) ?? '';
-    if (base.startsWith(program) && matches(args)) found.push(Number(name));
-  }
-  return found;
 }
 
 /** Its effective user. */
@@ -74,7 +41,7 @@ export function hasOpen(pid: number, path: string): boolean {
   return orNull(() => readdirSync(`/proc/${pid}/fd`).some(isIt)) ?? false;
 }
 
-/** Sends a signal; false if the process is gone. */
+/** For a child that has not been reaped, or a pid whose start time was just checked. false: the process is gone. */
 export function signal(pid: number, name: NodeJS.Signals): boolean {
   try {
     process.kill(pid, name);

@@ -5,7 +5,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import type { HostRecord } from '../../src/fleet/types.js';
-import { commandLine, findProcesses } from '../../src/lib/processes.js';
+import { commandLine } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { controlOf } from '../../src/manager/controls.js';
 import { switchPower } from '../../src/manager/power.js';
@@ -15,6 +15,7 @@ import { seal } from '../../src/manager/seal.js';
 import { IpmiBmc, RedfishBmc } from '../support/bmc.js';
 import type { Switched } from '../support/bmc.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { findProcesses } from '../support/processes.js';
 
 const secret = Buffer.alloc(32, 7);
 const password = 'pass-word';

@@ -27,11 +27,11 @@ import { SnapshotGuard } from '../../src/adapters/snapshot/snapshot-guard.js';
 import { firmwareArguments, machineType } from '../../src/adapters/qemu/qemu-arguments.js';
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { diskBuses, mebibyte } from '../../src/lib/disks.js';
-import { findProcesses } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { pump } from '../../src/operations/archive/archive-store.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, qemuBinary } from './lab.js';
+import { findProcesses } from '../support/processes.js';
 
 const bytes = 8 * mebibyte;
 

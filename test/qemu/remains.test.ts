@@ -3,11 +3,11 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import t from 'tap';
 
-import { findProcesses } from '../../src/lib/processes.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, makeLab } from './lab.js';
 import { Lines, until } from './lines.js';
 import { PREFIX, remainsOf } from './remains.js';
+import { findProcesses } from '../support/processes.js';
 
 t.setTimeout(1_200_000);
 const skip = cannotRun();

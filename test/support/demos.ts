@@ -7,10 +7,10 @@ import type t from 'tap';
 
 import type { Service } from '../../cluster/demo/options.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
-import { findProcesses } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from './directory.js';
 import { LiveCluster, runLong } from './live-cluster.js';
+import { findProcesses } from './processes.js';
 
 type Test = Parameters<Parameters<typeof t.test>[0]>[0];
 

@@ -14,12 +14,13 @@ import type { ClusterConfig } from '../../src/api/config/config.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
-import { findProcesses, signal } from '../../src/lib/processes.js';
+import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from './directory.js';
 import { netScript, run } from './network.js';
 import type { Ran } from './network.js';
+import { findProcesses } from './processes.js';
 
 interface Test {
   teardown(handler: () => void): void;

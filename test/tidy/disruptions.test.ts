@@ -76,7 +76,7 @@ const authors: readonly (readonly [pattern: RegExp, modules: readonly string[]])
   [/\{\s*halt(: '|: state| \})/, ['engine/vm/power']],
   [/write\(\{[^}]*content: '(outdated|partial|empty)'/, ['engine/vm/disk-record']],
   [/'(system_powerdown|system_reset|quit|falcon-freeze)'/, ['adapters/qemu/qemu']],
-  [/^(?=[^]*\bfindQemu\()[^]*\bsignal\(/, ['api/host/lifecycle', 'lib/guest-processes']],
+  [/^(?=[^]*\bfindQemu\()[^]*\bsignal(Process)?\(/, ['api/host/lifecycle', 'lib/guest-processes']],
   [
     /\.run\('(destroy|shutdown|reset|reboot)'/,
     ['operations/libvirt/protect', 'operations/libvirt/shut-down', 'operations/libvirt/unprotect'],

@@ -292,8 +292,8 @@ export interface NativeAddon {
   /** Unix sockets. Errors of these three: VM_LINK. */
   readonly socketPair: () => [number, number];
   readonly listenAt: (path: string) => number;
-  /** Connects, and blocks until the first message has come; null: nobody listens. */
-  readonly receiveDescriptors: (path: string, limitMs: number) => number[] | null;
+  /** Connects, and resolves to those of the first message. */
+  readonly receiveDescriptors: (path: string, limitMs: number) => Promise<number[]>;
   /** What memfds may take: the available memory, less a reserve for the host. */
   readonly spareMemoryBytes: () => number;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */

@@ -90,12 +90,13 @@ export class Machine {
   /** Errors: those of the file system. */
   static adopt(
     options: QemuOptions,
-    { pid, fds, note }: Orphan,
+    { qemu, fds, note, refusals }: Orphan,
     ramPath: string,
     to: MachineListener,
   ): Machine {
+    for (const why of refusals) options.warn(`VM_LINK: ${why}; the guest is adopted without it`);
     const parts = { fds, note, ramPath, logs: openLogs(options, (fd) => fd), isAdopted: true };
-    return new Machine(options, { ...parts, process: watchOrphan(pid, options) }, to);
+    return new Machine(options, { ...parts, process: watchOrphan(qemu, options) }, to);
   }
 
   private constructor(options: QemuOptions, parts: MachineParts, to: MachineListener) {

@@ -4,17 +4,20 @@
  * QEMU holds the daemon's ends of its channels, its memory, its taps and a note in a memfd. So all of them last exactly as long
  * as the guest does. The order of the descriptors and the note are shared with later releases.
  */
-import { closeSync, fstatSync, ftruncateSync, readSync, writeSync } from 'node:fs';
-import { connect } from 'node:net';
+import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs';
 
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
-import { messageOf } from '../../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 import { findQemu } from '../../lib/guest-processes.js';
+import type { GuestIdentity } from '../../lib/guest-processes.js';
+import type { ProcessId } from '../../lib/process-identity.js';
 import { waitUntil } from '../../lib/time.js';
 import type { FileState } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
+import { whyRefused } from './descriptor-checks.js';
+import type { Expected } from './descriptor-checks.js';
 
 /** In their order. The taps follow, and then a new socket for each. */
 export const keptNames = [
@@ -73,15 +76,16 @@ export function forgetPausedFiles(fd: number): void {
 
 /** A QEMU without a daemon. All descriptors belong to whoever has this. */
 export interface Orphan {
-  readonly pid: number;
+  readonly qemu: ProcessId;
   readonly note: GuestNote;
   readonly fds: KeptFds;
   readonly taps: readonly number[];
   readonly links: readonly number[];
+  /** Of files that the guest can run without. `fds` has a substitute for each. */
+  readonly refusals: readonly string[];
 }
 
-export interface OrphanPlace {
-  readonly vmSocket: string;
+export interface OrphanPlace extends GuestIdentity {
   readonly orphanSocket: string;
 }
 
@@ -92,12 +96,12 @@ export interface SilentQemu {
 
 /** null: there is no QEMU. It never ends one. */
 export async function takeOrphan(place: OrphanPlace, limitMs: number): Promise<Orphan | SilentQemu | null> {
-  const isGone = (): boolean => findQemu(place.vmSocket).length === 0;
+  const isGone = (): boolean => findQemu(place).length === 0;
   if (isGone()) return null;
   let received: number[] = [];
   try {
-    received = await receiveDescriptors(place.orphanSocket, limitMs);
-    return orphanOf(received, place.vmSocket);
+    received = await loadNative().receiveDescriptors(place.orphanSocket, limitMs);
+    return orphanOf(received, place);
   } catch (error) {
     for (const fd of received) closeSync(fd);
     // A QEMU that cannot outlive its daemon is exiting.
@@ -108,33 +112,67 @@ export async function takeOrphan(place: OrphanPlace, limitMs: number): Promise<O
 
 /** New sockets for the rings, since QEMU uses each only for one attempt to attach. Errors: VM_LINK. */
 export async function renewLinks(orphanSocket: string, cards: number): Promise<number[]> {
-  const received = await receiveDescriptors(orphanSocket, bounds.orphanAnswerMs);
+  const received = await loadNative().receiveDescriptors(orphanSocket, bounds.orphanAnswerMs);
   for (const fd of received.slice(0, -cards)) closeSync(fd);
-  return received.slice(-cards);
-}
-
-/** Only the native call receives descriptors, and it blocks. So it is made once QEMU is known to respond. */
-async function receiveDescriptors(path: string, limitMs: number): Promise<number[]> {
-  const socket = connect(path);
+  const links = received.slice(-cards);
   try {
-    await new Promise((resolve, reject) => {
-      socket.once('data', resolve).once('error', reject);
-      socket.once('close', () => reject(new Error('it has closed its socket')));
-      socket.setTimeout(limitMs, () => reject(new Error('it does not respond')));
-    });
-  } finally {
-    socket.destroy();
+    if (received.length !== keptNames.length + 2 * cards) throw wrongCount(received);
+    for (const fd of links) requireKind('link', fd, { kind: 'socket' });
+    return links;
+  } catch (error) {
+    for (const fd of links) closeSync(fd);
+    throw error;
   }
-  return loadNative().receiveDescriptors(path, limitMs) ?? [];
 }
 
-function orphanOf(received: readonly number[], vmSocket: string): Orphan {
+/** The guest runs without these. A screenshot, a core dump or a resync then fails. */
+const scratchFiles = {
+  flows: { kind: 'memfd', maxBytes: Infinity },
+  dirty: { kind: 'memfd', maxBytes: bounds.qemuFileMaxBytes },
+  state: { kind: 'memfd', maxBytes: bounds.qemuFileMaxBytes },
+  screen: { kind: 'memfd', maxBytes: bounds.qemuFileMaxBytes },
+  core: { kind: 'file' },
+} as const satisfies Partial<Record<keyof KeptFds, Expected>>;
+
+/** It puts the substitutes into `received`. Errors: VM_LINK, and those of a note that cannot be read. */
+function orphanOf(received: number[], place: OrphanPlace): Orphan {
   const cards = (received.length - keptNames.length) / 2;
-  if (!Number.isInteger(cards) || cards < 1) throw new Error(`it has sent ${received.length} descriptors`);
+  if (!Number.isInteger(cards) || cards < 1) throw wrongCount(received);
   // QEMU could write any pid into the note.
-  const [pid, ...others] = findQemu(vmSocket);
-  if (pid === undefined || others.length > 0) throw new Error('its process cannot be identified');
+  const [qemu, ...others] = findQemu(place);
+  if (qemu === undefined || others.length > 0)
+    throw new FalconError('VM_LINK', 'its process cannot be identified');
+  const refusals = replaceRefusedFiles(received);
   const fds = Object.fromEntries(keptNames.map((name, at) => [name, received[at]!])) as KeptFds;
-  const rest = received.slice(keptNames.length);
-  return { pid, note: readNote(fds.note), fds, taps: rest.slice(0, cards), links: rest.slice(cards) };
+  const [taps, links] = [received.slice(keptNames.length, -cards), received.slice(-cards)];
+  requireKind('note', fds.note, { kind: 'memfd', maxBytes: noteBytes + bounds.orphanFilesMaxBytes });
+  const note = readNote(fds.note);
+  requireKind('ram', fds.ram, { kind: 'guest memory', name: note.ramName });
+  for (const name of ['monitor', 'console', 'ready', 'log'] as const)
+    requireKind(name, fds[name], { kind: 'socket' });
+  for (const fd of taps) requireKind('tap', fd, { kind: 'tap' });
+  for (const fd of links) requireKind('link', fd, { kind: 'socket' });
+  return { qemu, note, fds, taps, links, refusals };
+}
+
+function replaceRefusedFiles(received: number[]): string[] {
+  return Object.entries(scratchFiles).flatMap(([name, expected]) => {
+    const at = keptNames.findIndex((kept) => kept === name);
+    const refused = received[at]!;
+    const why = whyRefused(refused, expected);
+    if (why === null) return [];
+    // The data plane sets the size of the record of flows, and QEMU does not use it.
+    received[at] = name === 'flows' ? loadNative().makeAnonymousFile(name) : openSync('/dev/null', 'r');
+    closeSync(refused);
+    return [`QEMU's descriptor "${name}" ${why}`];
+  });
+}
+
+function requireKind(name: string, fd: number, expected: Expected): void {
+  const why = whyRefused(fd, expected);
+  if (why !== null) throw new FalconError('VM_LINK', `its descriptor "${name}" ${why}`);
+}
+
+function wrongCount({ length }: readonly number[]): FalconError {
+  return new FalconError('VM_LINK', `it has sent ${length} descriptors`);
 }

@@ -7,8 +7,9 @@ import { Duplex } from 'node:stream';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { findSwtpm, hasEnded, swtpmPrefix } from '../../lib/guest-processes.js';
-import { signal } from '../../lib/processes.js';
+import { findSwtpm, swtpmPrefix } from '../../lib/guest-processes.js';
+import { hasEnded, signalProcess } from '../../lib/process-identity.js';
+import type { ProcessId } from '../../lib/process-identity.js';
 import type { Warn } from '../../lib/side-job.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
@@ -191,8 +192,8 @@ function controlOf(swtpm: ChildProcess): Duplex {
 }
 
 /** swtpm ends with QEMU, as its child would. */
-export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): QemuProcess {
-  const swtpms = findSwtpm(vmSocket);
+export function watchOrphan(qemu: ProcessId, options: QemuOptions): QemuProcess {
+  const swtpms = findSwtpm(options);
   let resolve: (why: string) => void = () => undefined;
   const ended = new Promise<string>((settle) => (resolve = settle));
   let timer: NodeJS.Timeout | undefined;
@@ -200,21 +201,21 @@ export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): Qemu
   let isOver = false;
   let hasLostTpm = false;
   const look = (): void => {
-    isOver = hasEnded(pid);
+    isOver = hasEnded(qemu);
     if (isOver) {
-      for (const swtpm of findSwtpm(vmSocket).filter((one) => swtpms.includes(one))) signal(swtpm, 'SIGKILL');
+      for (const swtpm of swtpms) signalProcess(swtpm, 'SIGKILL');
       return resolve('QEMU_LOST it has ended');
     }
-    hasLostTpm = disks.some(isTpm) && swtpms.every(hasEnded);
+    hasLostTpm = options.disks.some(isTpm) && swtpms.every(hasEnded);
     timer = setTimeout(look, everyMs);
   };
   const kill = (name: NodeJS.Signals): void => {
     if (isOver) return;
-    signal(pid, name);
+    signalProcess(qemu, name);
     clearTimeout(timer);
     everyMs = bounds.guestEndLookMs;
     look();
   };
   look();
-  return { pid, ended, kill, hasLostTpm: () => hasLostTpm };
+  return { pid: qemu.pid, ended, kill, hasLostTpm: () => hasLostTpm };
 }

@@ -1,9 +1,21 @@
 /**
  * Files by which this process and QEMU pass each other what is too long for the monitor. They have no names: QEMU's user can reach
  * no path of ours, so QEMU inherits their descriptors, and nobody else can remove or exchange them.
+ *
+ * An adopted QEMU has chosen the descriptor, so the file is never opened again with this process's rights.
  */
-import { closeSync, fchownSync, readFileSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  fchownSync,
+  fstatSync,
+  ftruncateSync,
+  readFileSync,
+  readSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
 
+import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { loadNative } from '../addon/native.js';
 
@@ -28,32 +40,42 @@ export class SharedFile {
 
   /** What QEMU has written becomes the file `path`. Errors: SYNC_MEMORY. */
   saveAs(path: string): void {
-    copy(this.path, path);
+    copying(() => writeFileSync(path, this.read(), { mode: 0o600 }));
   }
 
-  /** What QEMU has written. */
+  /** What QEMU has written. Errors: VM_LINK. */
   read(): Buffer {
-    return readFileSync(this.path);
+    const size = this.size();
+    if (size > bounds.qemuFileMaxBytes)
+      throw new FalconError('VM_LINK', `QEMU has written more than ${bounds.qemuFileMaxBytes} bytes`);
+    const bytes = Buffer.allocUnsafe(size);
+    return bytes.subarray(0, readSync(this.fd, bytes, 0, size, 0));
   }
 
   /** QEMU will read what is in the file `path`. Errors: SYNC_MEMORY. */
   loadFrom(path: string): void {
-    copy(path, this.path);
+    copying(() => {
+      const bytes = readFileSync(path);
+      if (this.size() > 0) ftruncateSync(this.fd, 0);
+      for (let at = 0; at < bytes.length;) at += writeSync(this.fd, bytes, at, bytes.length - at, at);
+    });
   }
 
   close(): void {
     closeSync(this.fd);
   }
 
-  /** Opened anew by it, the file is read and written from its beginning. */
-  private get path(): string {
-    return `/proc/self/fd/${this.fd}`;
+  private size(): number {
+    const facts = fstatSync(this.fd);
+    if (!facts.isFile())
+      throw new FalconError('VM_LINK', 'its descriptor of this file was refused at the adoption');
+    return facts.size;
   }
 }
 
-function copy(from: string, to: string): void {
+function copying(copy: () => void): void {
   try {
-    writeFileSync(to, readFileSync(from), { mode: 0o600 });
+    copy();
   } catch (error) {
     throw new FalconError('SYNC_MEMORY', messageOf(error), { cause: error });
   }

@@ -36,7 +36,7 @@ export class SilentGuest extends QemuGuest {
   }
 
   override get pid(): number | null {
-    return findQemu(this.silent.vmSocket)[0] ?? null;
+    return findQemu(this.silent)[0]?.pid ?? null;
   }
 
   override leaveToNextDaemon(): void {
@@ -45,7 +45,7 @@ export class SilentGuest extends QemuGuest {
 
   override async stop(): Promise<void> {
     if (this.isLeft) return;
-    await endGuestProcesses(this.silent.vmSocket, this.silent.node);
+    await endGuestProcesses(this.silent, this.silent.node);
     this.silent.restart();
   }
 

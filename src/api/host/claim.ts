@@ -16,7 +16,8 @@ import { join } from 'node:path';
 
 import { errnoOf, FalconError } from '../../lib/errors.js';
 import { makePrivate } from '../../lib/private.js';
-import { findProcesses, hasOpen } from '../../lib/processes.js';
+import { findOwn } from '../../lib/process-identity.js';
+import { hasOpen, hasWords } from '../../lib/processes.js';
 import { shmDirectory } from '../directory/cluster.js';
 
 interface Claimant {
@@ -61,10 +62,9 @@ function ownerOf(cluster: string): string | null {
 
 /** Whether a daemon of that directory lives, or is being started. A directory that has moved leaves neither. */
 function runsFrom(directory: string): boolean {
-  const isDaemon = (args: readonly string[]): boolean =>
-    args.some((arg, i) => arg === directory && args[i - 1] === '--dir');
-  const isLauncher = (pid: number): boolean => hasOpen(pid, launchLock(directory));
-  return findProcesses('node', isDaemon).length > 0 || findProcesses('node', () => true).some(isLauncher);
+  const matches = (args: readonly string[], pid: number): boolean =>
+    hasWords(args, ['--dir', directory]) || hasOpen(pid, launchLock(directory));
+  return findOwn({ owner: 'operator', program: 'node', matches }).length > 0;
 }
 
 /** Held while daemons are started. */

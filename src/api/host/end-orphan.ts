@@ -7,10 +7,13 @@ import { errnoOf, FalconError } from '../../lib/errors.js';
 import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
 import { disruptionEvent } from '../admin/events.js';
 import { nodePaths } from '../directory/cluster.js';
+import type { ClusterPlace } from '../directory/cluster.js';
+import { guestIdentity } from './guest-identity.js';
 
 /** Also ends an swtpm whose QEMU is gone. Errors: STOP_REFUSED, STOP_FAILED. */
-export async function endOrphan(directory: string, node: string, reason: EndReason): Promise<void> {
-  const { vmSocket, events } = nodePaths(directory, node);
+export async function endOrphan(cluster: ClusterPlace, node: string, reason: EndReason): Promise<void> {
+  const { events } = nodePaths(cluster.directory, node);
+  const guest = guestIdentity(cluster, node);
   const journal = (record: DisruptionRecord): void => {
     const place = { at: new Date().toISOString(), node, view: 0, scope: 'service', afterMs: 0 };
     try {
@@ -22,7 +25,7 @@ export async function endOrphan(directory: string, node: string, reason: EndReas
       if (errnoOf(error) === null) throw error;
     }
   };
-  if (findQemu(vmSocket).length > 0 && !decideDisruption({ act: 'end-guest', reason, guest: null }, journal))
+  if (findQemu(guest).length > 0 && !decideDisruption({ act: 'end-guest', reason, guest: null }, journal))
     throw new FalconError('STOP_REFUSED', `the guest of ${node} may be the newest state, and is kept`);
-  await endGuestProcesses(vmSocket, node);
+  await endGuestProcesses(guest, node);
 }

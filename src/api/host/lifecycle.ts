@@ -1,7 +1,7 @@
 /**
  * Starting and stopping the daemons of a cluster on this machine, for the launch script and the command
  * line. Both must leave nothing behind, and must touch nothing that is not theirs: a daemon is recognised by
- * the `--dir` and `--node` that it was started with.
+ * its owner, and by the `--dir` and `--node` that it was started with.
  */
 import { spawn } from 'node:child_process';
 import { existsSync, lstatSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
@@ -13,10 +13,13 @@ import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors
 import { findQemu } from '../../lib/guest-processes.js';
 import { listed } from '../../lib/names.js';
 import { whyNotPrivate } from '../../lib/private.js';
-import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../../lib/processes.js';
+import { findOwn, isRunning, recognise, signalProcess } from '../../lib/process-identity.js';
+import type { ProcessId, Wanted } from '../../lib/process-identity.js';
+import { hasWords, keepTail, readPidFile } from '../../lib/processes.js';
 import { falconCommand } from '../../lib/shell.js';
 import { waitUntil } from '../../lib/time.js';
 import { endOrphan } from './end-orphan.js';
+import { guestIdentity } from './guest-identity.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from '../admin/client.js';
 import { nodePaths, openLastGood, shmDirectory } from '../directory/cluster.js';
@@ -51,13 +54,22 @@ export function daemonCommand(program: string, directory: string, node: string):
   return [process.execPath, ownGarbage, ...compiledAhead, program, ...daemonArguments(directory, node)];
 }
 
-/** The pid of the live daemon of a node, or null. */
-export function findDaemon(directory: string, node: string): number | null {
-  const words = daemonArguments(directory, node);
-  const recorded = readPidFile(nodePaths(directory, node).pidFile);
-  if (recorded !== null && runsWith(recorded, words)) return recorded;
+function operatorsProcess(words: readonly string[]): Wanted {
+  return { owner: 'operator', matches: (args) => hasWords(args, words) };
+}
+
+/** The live daemon of a node, or null. */
+export function daemonProcess(directory: string, node: string): ProcessId | null {
+  const wanted = operatorsProcess(daemonArguments(directory, node));
+  const pid = readPidFile(nodePaths(directory, node).pidFile);
+  const recorded = pid === null ? null : recognise(pid, wanted);
   // A daemon that was started and killed around may have left no file: look for it.
-  return findProcesses('node', (args) => hasWords(args, words))[0] ?? null;
+  return recorded ?? findOwn({ ...wanted, program: 'node' })[0] ?? null;
+}
+
+/** Its pid at this moment. To signal it or to wait for it, use `daemonProcess`. */
+export function findDaemon(directory: string, node: string): number | null {
+  return daemonProcess(directory, node)?.pid ?? null;
 }
 
 /** Errors: ALREADY_RUNNING if a daemon of one of `nodes` lives, CLUSTER_ELSEWHERE if one of another directory does. */
@@ -102,8 +114,8 @@ export async function stopDaemons(
 }
 
 /** Whether a QEMU of the node runs, with or without its daemon. */
-export function hasGuest({ directory }: ClusterPlace, node: string): boolean {
-  return findQemu(nodePaths(directory, node).vmSocket).length > 0;
+export function hasGuest(place: ClusterPlace, node: string): boolean {
+  return findQemu(guestIdentity(place, node)).length > 0;
 }
 
 /** As `stopDaemons`, but a guest stays for the next daemon. */
@@ -114,9 +126,9 @@ export async function stopKeepingGuests(
 ): Promise<void> {
   const { directory, config } = place;
   for (const { name } of nodes) {
-    const pid = findDaemon(directory, name);
-    if (pid !== null && signal(pid, 'SIGTERM'))
-      await endProcess(directory, name, pid, timeoutOf(config, 'daemonStopMs'), say);
+    const daemon = daemonProcess(directory, name);
+    if (daemon !== null && signalProcess(daemon, 'SIGTERM'))
+      await endProcess(name, daemon, timeoutOf(config, 'daemonStopMs'), say);
   }
   const kept = nodes.filter(({ name }) => hasGuest(place, name));
   for (const { name } of kept) removeDaemonFiles(nodePaths(directory, name));
@@ -129,8 +141,8 @@ export function tapWatchArguments(directory: string, node: string): readonly str
   return ['watch', directory, node];
 }
 
-export function findTapWatch(directory: string, node: string): number[] {
-  return findProcesses('node', (args) => hasWords(args, tapWatchArguments(directory, node)));
+export function findTapWatch(directory: string, node: string): ProcessId[] {
+  return findOwn({ ...operatorsProcess(tapWatchArguments(directory, node)), program: 'node' });
 }
 
 /**
@@ -157,9 +169,9 @@ async function stopDaemon(
   say: Say,
 ): Promise<void> {
   const paths = nodePaths(directory, node);
-  const pid = findDaemon(directory, node);
+  const daemon = daemonProcess(directory, node);
   let waitMs = timeoutOf(config, 'daemonStopMs');
-  if (pid !== null) {
+  if (daemon !== null) {
     try {
       const timeoutMs = timeoutOf(config, 'adminRequestMs');
       const said = await callDaemon(paths.adminSocket, 'shutdown', {}, { timeoutMs });
@@ -171,12 +183,12 @@ async function stopDaemon(
       // One that has not come to listening yet is stopped without a word.
       const { code } = asFalconError(error);
       if (code !== 'DAEMON_UNREACHABLE') say(`${node}: ${code}, sending SIGTERM`);
-      signal(pid, 'SIGTERM');
+      signalProcess(daemon, 'SIGTERM');
     }
-    await endProcess(directory, node, pid, waitMs, say);
+    await endProcess(node, daemon, waitMs, say);
   }
-  for (const watch of findTapWatch(directory, node)) signal(watch, 'SIGTERM');
-  await endOrphan(directory, node, reason);
+  for (const watch of findTapWatch(directory, node)) signalProcess(watch, 'SIGTERM');
+  await endOrphan({ directory, config }, node, reason);
   removeDaemonFiles(paths);
   for (const path of [paths.qmpSocket, paths.vncSocket, paths.orphanSocket]) rmSync(path, { force: true });
 }
@@ -185,22 +197,16 @@ function removeDaemonFiles({ adminSocket, vmSocket, consoleSocket, pidFile }: No
   for (const path of [adminSocket, vmSocket, consoleSocket, pidFile]) rmSync(path, { force: true });
 }
 
-async function endProcess(
-  directory: string,
-  node: string,
-  pid: number,
-  waitMs: number,
-  say: Say,
-): Promise<void> {
-  const words = daemonArguments(directory, node);
+async function endProcess(node: string, daemon: ProcessId, waitMs: number, say: Say): Promise<void> {
+  const { pid } = daemon;
   const gone = (timeoutMs: number): Promise<boolean> =>
-    waitUntil(() => !runsWith(pid, words), { timeoutMs, everyMs: bounds.pollMs });
+    waitUntil(() => !isRunning(daemon), { timeoutMs, everyMs: bounds.pollMs });
   if (await gone(waitMs)) return;
   say(`${node}: process ${pid} is still there, sending SIGTERM`);
-  signal(pid, 'SIGTERM');
+  signalProcess(daemon, 'SIGTERM');
   if (await gone(bounds.terminateWaitMs)) return;
   say(`${node}: process ${pid} is still there, sending SIGKILL`);
-  signal(pid, 'SIGKILL');
+  signalProcess(daemon, 'SIGKILL');
   if (await gone(bounds.killWaitMs)) return;
   throw new FalconError('STOP_FAILED', `${node}: process ${pid} outlived SIGKILL`);
 }

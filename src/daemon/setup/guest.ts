@@ -19,6 +19,7 @@ import { SilentGuest } from '../../adapters/qemu/silent-guest.js';
 import type { SilentOptions } from '../../adapters/qemu/silent-guest.js';
 import type { OrphanWrites } from '../../adapters/disks/fingerprint.js';
 import { endOrphan } from '../../api/host/end-orphan.js';
+import { guestIdentity } from '../../api/host/guest-identity.js';
 import { noGuest } from '../../api/host/lifecycle.js';
 import { bounds } from '../../lib/bounds.js';
 import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../../api/directory/cluster.js';
@@ -59,15 +60,16 @@ export interface Inherited extends Pick<SurvivalOptions, 'orphan' | 'flowRecord'
 
 /** Before the taps are opened, which an orphan still has. Errors: STOP_FAILED, GUEST_MEMORY. */
 export async function inherit(cluster: Cluster, node: NodeConfig, restart: () => void): Promise<Inherited> {
-  const paths = nodePaths(cluster.directory, node.name);
+  const { orphanSocket } = nodePaths(cluster.directory, node.name);
+  const place = { ...guestIdentity(cluster, node.name), orphanSocket };
   const runsQemu = node.vm && cluster.config.vm.kind === 'qemu';
-  const found = runsQemu ? await takeOrphan(paths, bounds.orphanAnswerMs) : null;
-  if (runsQemu && found === null) await endOrphan(cluster.directory, node.name, noGuest);
+  const found = runsQemu ? await takeOrphan(place, bounds.orphanAnswerMs) : null;
+  if (runsQemu && found === null) await endOrphan(cluster, node.name, noGuest);
   const orphan = found !== null && 'fds' in found ? found : null;
   return {
     orphan,
     flowRecord: orphan?.fds.flows ?? loadNative().makeAnonymousFile('flows'),
-    silent: found !== null && 'why' in found ? { ...paths, ...found, node: node.name, restart } : null,
+    silent: found !== null && 'why' in found ? { ...place, ...found, node: node.name, restart } : null,
   };
 }
 
@@ -129,7 +131,6 @@ export function makeGuest(
     mtu: vm.mtu,
     address: `${vm.address}/${vm.prefix}`,
     tapFds: replica.tapFds(),
-    vmSocket: paths.vmSocket,
     qmpSocket: paths.qmpSocket,
     survival: {
       ...survivor,
@@ -140,8 +141,7 @@ export function makeGuest(
     directory: paths.directory,
     ramDirectory: shmDirectory(cluster.config.cluster),
     ramName: node.name,
-    user: guestUser(`${cluster.config.cluster}/${node.name}`),
-    tpmUser: guestUser(`${cluster.config.cluster}/${node.name}/tpm`),
+    ...guestIdentity(cluster, node.name, guestUser),
     warn,
   };
   const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;

@@ -6,14 +6,15 @@ import { existsSync, rmSync } from 'node:fs';
 import { freemem, hostname } from 'node:os';
 import { join } from 'node:path';
 
-import { nodePaths, openPlace } from '../../api/directory/cluster.js';
+import { openPlace } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
+import { guestIdentity } from '../../api/host/guest-identity.js';
+import { daemonProcess, stopCluster } from '../../api/host/lifecycle.js';
 import type { Say } from '../../api/host/lifecycle.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { findGuestProcesses } from '../../lib/guest-processes.js';
-import { signal } from '../../lib/processes.js';
+import { signalProcess } from '../../lib/process-identity.js';
 import { repositoryRoot } from '../../lib/root.js';
 import type { HostParams } from '../host-requests.js';
 import { clusterHere } from '../hosted.js';
@@ -70,15 +71,15 @@ export class SelftestAgent {
   /** It freezes at the worst moment, when a client has just been answered. Errors: DAEMON_UNREACHABLE, SELFTEST_FAILED. */
   async kill({ node, step }: HostParams<'selftest-kill'>): Promise<void> {
     const place = testVmIn(this.requireCharge());
-    const pid = place && findDaemon(place.directory, node);
-    if (place === null || pid === null)
+    const daemon = place && daemonProcess(place.directory, node);
+    if (place === null || daemon === null)
       throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
     if (step === 'freeze') {
       this.frozen = node;
-      await (await this.openRelay()).atNextReply(() => signal(pid, 'SIGSTOP'));
+      await (await this.openRelay()).atNextReply(() => signalProcess(daemon, 'SIGSTOP'));
     } else {
-      const guests = findGuestProcesses(nodePaths(place.directory, node).vmSocket);
-      for (const one of [...guests, pid]) signal(one, 'SIGKILL');
+      const guests = findGuestProcesses(guestIdentity(place, node));
+      for (const one of [...guests, daemon]) signalProcess(one, 'SIGKILL');
       this.frozen = null;
     }
   }
@@ -101,8 +102,8 @@ export class SelftestAgent {
     rmSync(arriving(charge.cluster), { recursive: true, force: true });
     const place = testVmIn(charge);
     if (place === null) return;
-    const frozen = this.frozen === null ? null : findDaemon(place.directory, this.frozen);
-    if (frozen !== null) signal(frozen, 'SIGKILL');
+    const frozen = this.frozen === null ? null : daemonProcess(place.directory, this.frozen);
+    if (frozen !== null) signalProcess(frozen, 'SIGKILL');
     if (charge.isLocal) await stopCluster(repositoryRoot, place, this.say);
     else await new LocalHost(place, clusterHere(charge.cluster).node, this.say).stop();
     const kept = removeClusterFiles(place);

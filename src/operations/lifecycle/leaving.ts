@@ -135,5 +135,5 @@ export async function endStaleGuest(place: OpenCluster, node: string): Promise<v
   if ((await place.host(node).fate()).orphan !== true) return;
   const primary = primaryOf(await fetchAll(place, node));
   if (primary !== null && verdictOf(primary).serving)
-    await endOrphan(place.directory, node, { cause: 'stale', view: primary.view });
+    await endOrphan(place, node, { cause: 'stale', view: primary.view });
 }

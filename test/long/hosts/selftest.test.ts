@@ -8,13 +8,14 @@ import type { Test } from 'tap';
 import { openCluster, statusOf } from '../../../src/hosts/open-cluster.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { exitCodes } from '../../../src/lib/errors.js';
-import { commandLine, findProcesses } from '../../../src/lib/processes.js';
+import { commandLine } from '../../../src/lib/processes.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { qemuBinary } from '../../qemu/lab.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { failuresOf, selftestCommand, SelftestRun, settingsOption } from '../../support/selftest.js';
 import { steadyTiming } from '../../support/timing.js';
+import { findProcesses } from '../../support/processes.js';
 
 const options = { skip: whyNoNamespaces() ?? false, timeout: 700_000 };
 t.setTimeout(3 * options.timeout);

@@ -7,12 +7,12 @@ import type { Test } from 'tap';
 
 import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
-import { hasEnded } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { answered, fetchAll } from '../../../src/operations/replicas.js';
 import { Shop } from '../../support/libvirt.js';
 import { whyNoNamespaces } from '../../support/network.js';
+import { hasEnded } from '../../support/processes.js';
 
 const timeout = 1_800_000;
 const options = { skip: whyNoNamespaces() ?? false, timeout };

@@ -1,11 +1,12 @@
 /** `falcon up` with guests: after all hosts were killed, with a QEMU that fails, interrupted, and with a slow guest. */
 import t from 'tap';
 
-import { runsWith, signal } from '../../../src/lib/processes.js';
+import { signal } from '../../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { served } from '../../support/serving.js';
+import { runsWith } from '../../support/processes.js';
 
 const cannot = whyNoNamespaces();
 const skip = cannot === null ? {} : { skip: cannot };

@@ -4,7 +4,6 @@ import { join } from 'node:path';
 
 import { hang, slowDown } from '../../../cluster/faults/gray-faults.js';
 import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js';
-import { hasEnded } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { startProgram } from '../consoles.js';
@@ -14,6 +13,7 @@ import type { Ran } from '../network.js';
 import { allRounds } from '../rounds.js';
 import { fillMs } from './bed.js';
 import type { Step } from './bed.js';
+import { hasEnded } from '../processes.js';
 
 const gone = (pid: number, cluster: LiveCluster): Promise<boolean> =>
   waitUntil(() => !cluster.processes().includes(pid), { timeoutMs: fillMs, everyMs: 20 });
