@@ -1,6 +1,11 @@
 #include "addon/descriptors.h"
 
+#include <arpa/inet.h>
 #include <fcntl.h>
+#include <linux/filter.h>
+#include <linux/if_ether.h>
+#include <linux/if_packet.h>
+#include <net/if.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -115,10 +120,40 @@ Napi::Value ReceiveDescriptors(const Napi::CallbackInfo& info) {
   return receiver->promise();
 }
 
+// openPacketSocket(device, etherType): a non-blocking descriptor that reads the device's incoming
+// frames of that type, and writes frames to it.
+Napi::Value OpenPacketSocket(const Napi::CallbackInfo& info) {
+  const std::string device = info[0].As<Napi::String>();
+  // A bridge takes a port's frames before sockets of one protocol get them. So this one is bound
+  // to all protocols, and filters.
+  std::array<sock_filter, 4> filter{{
+      {BPF_LD | BPF_H | BPF_ABS, 0, 0, 2 * ETH_ALEN},
+      {BPF_JMP | BPF_JEQ | BPF_K, 0, 1, info[1].ToNumber().Uint32Value()},
+      {BPF_RET | BPF_K, 0, 0, ETH_FRAME_LEN},
+      {BPF_RET | BPF_K, 0, 0, 0},
+  }};
+  const sock_fprog program{filter.size(), filter.data()};
+  const int on = 1;
+  sockaddr_ll address{};
+  address.sll_family = AF_PACKET;
+  address.sll_protocol = htons(ETH_P_ALL);
+  address.sll_ifindex = static_cast<int>(if_nametoindex(device.c_str()));
+  UniqueFd fd(socket(AF_PACKET, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+  if (address.sll_ifindex == 0 || !fd.valid() ||
+      setsockopt(fd.get(), SOL_SOCKET, SO_ATTACH_FILTER, &program, sizeof program) != 0 ||
+      setsockopt(fd.get(), SOL_PACKET, PACKET_IGNORE_OUTGOING, &on, sizeof on) != 0 ||
+      bind(fd.get(), reinterpret_cast<sockaddr*>(&address), sizeof address) != 0) {
+    Throw(info.Env(), {"TAP_OPEN", ErrnoText("packet socket on " + device, errno)});
+    return info.Env().Null();
+  }
+  return Napi::Number::New(info.Env(), fd.Release());
+}
+
 }  // namespace
 
 void ExportDescriptors(Napi::Env env, Napi::Object exports) {
   exports.Set("socketPair", Napi::Function::New(env, SocketPair, "socketPair"));
+  exports.Set("openPacketSocket", Napi::Function::New(env, OpenPacketSocket, "openPacketSocket"));
   exports.Set("listenAt", Napi::Function::New(env, ListenAt, "listenAt"));
   exports.Set("receiveDescriptors",
               Napi::Function::New(env, ReceiveDescriptors, "receiveDescriptors"));

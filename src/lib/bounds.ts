@@ -488,6 +488,14 @@ export const defaultBounds = {
   /** `protect --check` samples so many seconds of a domain's load, and waits so long for the result of each. */
   loadSamples: 3,
   loadSampleMs: 30_000,
+  /** `protect` waits so long for the guest to answer for a given address, and searches so long for an unknown one. */
+  guestAnswerMs: 3000,
+  guestSearchMs: 10_000,
+  /** Addresses of the host's networks that the guest is asked for. A power of two. */
+  guestCandidatesMax: 4096,
+  /** ARP probes for each `pollMs`, well below a tap's queue, and the least time until they are repeated. */
+  guestProbeBatch: 128,
+  guestProbeRepeatMs: 1000,
 
   // state transfer
   transferOfferRetryMs: 100,

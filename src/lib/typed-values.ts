@@ -102,7 +102,7 @@ function prefixOf(mask: string): number | null {
   return /^1+0*$/.test(bits) ? bits.lastIndexOf('1') + 1 : null;
 }
 
-function numberOf(address: string): number {
+export function numberOf(address: string): number {
   return address.split('.').reduce((sum, octet) => sum * 256 + Number(octet), 0);
 }
 

@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'no
 
 import t from 'tap';
 
+import { guestAddress } from '../../cluster/demo/libvirt-host.js';
 import { filterDomain } from '../../src/adapters/libvirt/domain-filter.js';
 import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
 import { loadConfig, mediaDirectory, nodePaths } from '../../src/api/directory/cluster.js';
@@ -19,21 +20,26 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   await domain.setAutostart(true);
   const before = await domain.xml('next');
 
-  const checked = await shop.protect(['--check']);
+  const checked = await shop.under(shop.protectBesideTap(['--check']));
   t.match(checked, { status: 8, err: /MIGRATION_REFUSED.*2 obstacles/ });
   const remedies = [...checked.out.matchAll(/: virsh (detach-device-alias) shop (.*)/g)];
   t.equal(remedies.length, 2, 'each USB redirection has its remedy');
-  for (const [, command, options] of remedies) await domain.run(command!, ...options!.split(' '));
-  const accepted = await shop.under(shop.protect(['--check']));
+  t.match(checked.out, `address: ${guestAddress}/24`, "the address is learned from the guest's traffic");
+  await domain.run(remedies[0]![1]!, ...remedies[0]![2]!.split(' '));
+  const accepted = await shop.under(shop.protect(['--check', '--unplug-usb']));
   t.match(accepted, { status: 0, out: /can be protected while it runs/ });
   t.match(
     accepted.out,
     /^load: .* changed, [1-9].* to disks, [1-9].* received, [1-9].* sent\nreplication: /m,
   );
+  t.match(accepted.out, /^unplug: the USB redirection redir1,/m);
   t.equal(await domain.xml('next'), before, 'a check changes nothing');
   t.notOk(existsSync(host.cluster));
 
-  t.match(await shop.under(shop.protect()), { status: 0, out: /^PROTECTED/m });
+  t.match(await shop.under(shop.protect(['--unplug-usb'])), { status: 0, out: /^PROTECTED/m });
+  const { out: events } = await shop.falcon(['events', host.cluster, '--json']);
+  t.match(events, '"decision":"migration"');
+  t.notMatch(events, '"decision":"boot"', 'the move is not recorded as a boot');
   t.match(
     await host.libvirt.run(['list', '--all', '--title']),
     /shop +shut off +Protected by Falcon as shop-/,
@@ -61,7 +67,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
     { text },
   );
   t.match(await shop.unprotect(['--check']), { status: 0 }, "this host's own domain needs no review");
-  writeFileSync(stored, text.replace("bridge='br0'", "bridge='storage'"));
+  writeFileSync(stored, text.replace(/bridge=.br0./, "bridge='storage'"));
   const acceptanceOf = ({ out }: { out: string }): string[] => /--accept \w+/.exec(out)![0].split(' ');
   const moved = await shop.unprotect();
   t.match(moved, { status: 8, out: /^ {6}<source bridge="storage"\/>$/m }, 'a changed one is shown');

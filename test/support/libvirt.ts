@@ -132,6 +132,18 @@ export class Shop {
     return this.falcon(['protect', 'shop', ...where, '--fabric', 'tcp', '--lan', 'learn', ...more], env);
   }
 
+  /** `falcon protect` without an address, in the network namespace of the domain's tap. */
+  commandBesideTap(more: readonly string[]): string[] {
+    const { netns, uri, cluster } = this.host;
+    const options = ['--connect', uri, '--dir', cluster, '--fabric', 'tcp', '--lan', 'learn', ...more];
+    return ['nsenter', `--net=/run/netns/${netns}`, process.execPath, cli, 'protect', 'shop', ...options];
+  }
+
+  protectBesideTap(more: readonly string[]): Promise<Ran> {
+    const [program, ...words] = this.commandBesideTap(more);
+    return runLong(program!, words, {}, commandMs);
+  }
+
   unprotect(more: readonly string[] = [], env: NodeJS.ProcessEnv = {}): Promise<Ran> {
     return this.falcon(['unprotect', this.host.cluster, '--connect', this.host.uri, ...more], env);
   }

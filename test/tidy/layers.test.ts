@@ -57,7 +57,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   'src/adapters': {
     addon: [],
     control: [],
-    host: [],
+    host: ['addon'],
     libvirt: [],
     disks: ['host'],
     qemu: ['addon', 'disks'],

@@ -289,6 +289,8 @@ export interface NativeAddon {
   readonly makeAnonymousFile: (name: string) => number;
   /** The descriptor of a new, empty file with room for `bytes`. `path` may be a link to it (native/os/memory_file.h). Errors: GUEST_MEMORY. */
   readonly makeMemoryFile: (path: string, bytes: number) => number;
+  /** Non-blocking. It reads the device's incoming frames of that type, and writes frames to it. Errors: TAP_OPEN. */
+  readonly openPacketSocket: (device: string, etherType: number) => number;
   /** Unix sockets. Errors of these three: VM_LINK. */
   readonly socketPair: () => [number, number];
   readonly listenAt: (path: string) => number;

@@ -57,7 +57,7 @@ export const protect: Command = {
     address: {
       type: 'string',
       value: 'ADDRESS/BITS',
-      help: "the guest's IPv4 address [as libvirt knows it]",
+      help: "the guest's IPv4 address [found through libvirt, or by ARP on its tap]",
     },
     port: guestOptions.port,
     name: { type: 'string', value: 'NAME', help: "the VM's name in Falcon [the domain's]" },

@@ -21,11 +21,12 @@ import type { Output } from '../output.js';
 import { byReboot } from '../create/findings.js';
 import type { Findings } from '../create/findings.js';
 import { fitDomain } from './fit-domain.js';
+import { guestAddress, unknownAddress } from './guest-address.js';
 import { noteHostSettings } from './host-settings.js';
 import { inspectFlash, inspectTpm } from './inspect-firmware.js';
 import type { DomainFlash } from './inspect-firmware.js';
 import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
-import { findAddress, inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
+import { inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
 import { compareDefinitions, inspectStorage } from './inspect-storage.js';
 import type { PlannedDisk } from './inspect-storage.js';
 import { planUnplugging, unpluggingLines, withoutRedirections } from './usb-redirections.js';
@@ -33,7 +34,7 @@ import type { Redirection, UnplugConsent } from './usb-redirections.js';
 
 export interface ProtectChoices {
   readonly cluster: ClusterSpec;
-  /** null: libvirt is asked. */
+  /** null: it is looked for. */
   readonly address: HostAddress | null;
   readonly unplugUsb: UnplugConsent;
   /** Further fields of the configuration's `vm` section. */
@@ -48,7 +49,7 @@ export interface ProtectPlan {
   /** The same machine as libvirt's XML. */
   readonly definition: string;
   /** Further fields of the `vm` section. */
-  readonly vm: { readonly cpuModel: string | null };
+  readonly vm: HostAddress & { readonly cpuModel: string | null };
   /** In the order of the source's. */
   readonly disks: readonly PlannedDisk[];
   readonly flash: DomainFlash | null;
@@ -79,7 +80,7 @@ export async function planProtection(
   inspectNics(xml, obstacles);
   const hosts = await inspectHosts(xml, choices.cluster, obstacles, output);
   noteHostSettings(xml, hosts.spec.bridges, findings.differences);
-  const address = choices.address ?? (await findAddress(domain, xml, obstacles));
+  const address = await guestAddress({ domain, xml, live, given: choices.address }, findings, output);
   if (isActive && obstacles.length === 0) await inspectLan(hosts, address.address, obstacles);
   if (storage.disks.length === 0) {
     obstacles.push({ what: 'the VM would have no disk', remedy: 'give the domain a <disk> in a file' });
@@ -204,6 +205,7 @@ export function describePlan({
   reboots,
   tpmFile,
   redirections,
+  vm,
 }: ProtectPlan): string[] {
   const firmware = flash === null ? 'BIOS' : `UEFI${flash.secureBoot ? ' with Secure Boot' : ''}`;
   return [
@@ -214,6 +216,7 @@ export function describePlan({
     ),
     ...(flash?.variables == null ? [] : ['copy: the firmware and its UEFI variables']),
     ...(source.tpm === null || (reboots && tpmFile === null) ? [] : ['copy: the TPM and its keys']),
+    ...(vm.address === unknownAddress.address ? [] : [`address: ${vm.address}/${vm.prefix}`]),
     ...unpluggingLines(redirections),
     ...(qxlBytesOf(machine) === 0 ? [] : [qxlCost]),
     ...spec.bridges.map((port, index) => `network: ${source.nics[index]?.mac} on ${port}`),
