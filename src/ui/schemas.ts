@@ -69,6 +69,8 @@ export const vm = z.object({
       state: z.enum(healthStates),
       reason: z.string(),
       remedy: z.string().nullable().describe('A shell command.'),
+      action: z.string().optional().describe('What a person has to do, before any remedy.'),
+      servesOn: nodeName.optional().describe('The member whose guest serves clients.'),
     })
     .describe('As falcon health reports it. UNKNOWN also if the last poll is too old.'),
   primary: nodeName.nullable(),

@@ -72,7 +72,10 @@ void t.test('a backup answers for a primary that the command cannot reach', asyn
   const backup = (await cluster.replicas()).find(({ role }) => role === 'backup')!;
   renameSync(socket, `${socket}.away`);
   signal(backup.pid, 'SIGKILL');
-  t.ok(await says(new RegExp(`^UNPROTECTED: ${backup.node} is unreachable`)), 'the verdict is current');
+  t.ok(
+    await says(new RegExp(`^UNPROTECTED: the \\w+ serves on h\\d; ${backup.node} is unreachable`)),
+    'the verdict is current',
+  );
   renameSync(`${socket}.away`, socket);
 });
 

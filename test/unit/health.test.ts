@@ -15,8 +15,12 @@ const place = { directory: '/db', config: threeHosts };
 const away: Situation = { tolerated: 0, standings: { h3: 'unreachable' } };
 const alone: Situation = { tolerated: 0, standings: { h2: 'out-of-sync', h3: 'out-of-sync' } };
 
-function failed(node: string, code: string): StatusRow {
-  return { node, error: { code, message: '' }, ended: null };
+const nodes = threeHosts.nodes.map((node) => ({ ...node, ssh: `root@${node.name}` }));
+const onHosts = { ...place, config: { ...threeHosts, nodes } };
+
+/** `error`: a code, and perhaps a message after a space. */
+function failed(node: string, error: string): StatusRow {
+  return { node, error: { code: error.split(' ')[0]!, message: error }, ended: null };
 }
 
 /** `errors`: of the replicas that do not respond to the command. */
@@ -24,7 +28,7 @@ function line(situation: Situation, errors: Readonly<Record<string, string>> = {
   const rows = rowsOf(situation).map((row) =>
     row.node in errors ? failed(row.node, errors[row.node]!) : row,
   );
-  return healthLine(healthOf(place, rows));
+  return healthLine(healthOf(onHosts, rows));
 }
 
 t.test('a VM that serves', (t) => {
@@ -46,11 +50,35 @@ t.test('a VM that serves', (t) => {
 t.test('only a replica that does not run is to be started', (t) => {
   t.equal(
     line(away, { h3: 'DAEMON_UNREACHABLE' }),
-    'UNPROTECTED: h3 is unreachable. Run: falcon up /db --node h3',
+    'UNPROTECTED: the VM serves on h1; h3 is unreachable. Run: falcon up /db --node h3',
   );
-  t.match(line(away, { h3: 'DAEMON_TIMEOUT' }), /Run: falcon doctor \/db$/);
+  t.match(line(away, { h3: 'DAEMON_TIMEOUT' }), /unreachable\. Check h3 for a stopped falcond process[^.]*$/);
   t.match(line(away), /Run: falcon doctor \/db$/);
   t.equal(line({}, { h3: 'HOST_UNREACHABLE' }), 'PROTECTED: the VM tolerates 1 host failure');
+  t.end();
+});
+
+t.test('a host that ssh does not reach gets no command that needs ssh', (t) => {
+  const [silent, denied] = ['No route to host', 'Host key verification failed.'].map(
+    (why) => `HOST_UNREACHABLE ${why}`,
+  ) as [string, string];
+  const dead =
+    'UNPROTECTED: the VM serves on h1; h3 is unreachable. Power h3 on, or repair its network. ' +
+    'If it is lost, replace it: falcon member replace /db --node h3 --host HOST --start';
+  t.equal(line(away, { h3: silent }), dead);
+  t.equal(line(away, { h2: denied, h3: silent }), dead, 'also without ssh keys');
+  t.match(line(away, { h2: silent, h3: silent }), 'If it is up, which ssh from here cannot tell');
+  t.match(
+    line(away, { h3: denied }),
+    /is up, but denies ssh from here\. On h3, run: falcon up \/var\/lib\/falcon\/demo-0a1b2c3d --node h3$/,
+  );
+  const [primary, backup] = rowsOf({ ...alone, standings: { h2: 'out-of-sync', h3: 'witness' } });
+  const relayed = { ...backup!, protection: primary!.protection! };
+  t.match(healthOf(onHosts, [failed('h1', denied), backup!, failed('h3', denied)], relayed), {
+    servesOn: 'h1',
+    action: /^On h1, run: falcon sync /,
+    remedy: null,
+  });
   t.end();
 });
 
@@ -68,20 +96,17 @@ function unreadyLine(node: string, code: UnreadyCode, situation: Situation = {})
 t.test('a member that is not ready is named, with what it lacks and a remedy', (t) => {
   t.equal(
     unreadyLine('h3', 'LOG_VOLUME_FULL'),
-    'UNPROTECTED: h3 is faulty (LOG_VOLUME_FULL: the volume of its log is full). Run: falcon doctor /db',
+    'UNPROTECTED: h3 is faulty (LOG_VOLUME_FULL: the volume of its log is full). ' +
+      'Free space on h3, in the file system of /db/h3, but delete nothing in that directory',
   );
   for (const code of Object.keys(unreadyTexts) as UnreadyCode[]) {
-    const remedy = code === 'QEMU_HUNG' ? 'events /db --node h2' : 'doctor /db';
     const more = code === 'ADOPTION_BLOCKED' ? '; .+ falcon discard /db --node h2 --force gives up .+' : '';
-    t.match(
-      unreadyLine('h2', code),
-      new RegExp(`h2 is faulty \\(${code}: .+\\)${more}\\. Run: falcon ${remedy}$`),
-    );
+    t.match(unreadyLine('h2', code), new RegExp(`h2 is faulty \\(${code}: .+\\)${more}\\. [A-Z]`));
   }
   t.equal(
     unreadyLine('h1', 'QEMU_HUNG', { outage: 'stalled' }),
     'DOWN: the VM hangs, and no backup can take its place; h1 is faulty (QEMU_HUNG: its QEMU does not respond). ' +
-      'Run: falcon events /db --node h1',
+      'Check h1 for a stopped QEMU process or hung storage',
   );
   t.end();
 });
@@ -97,11 +122,12 @@ t.test('repeated elections are reported, with the lease that they have led to', 
     return healthLine(healthOf(place, rows));
   };
   const healthy = 'PROTECTED: the VM tolerates 1 host failure';
+  const advice = 'Relieve or repair the hosts whose heartbeats stop. Run: falcon events /db';
   t.equal(after([2, 2, 2], 320), healthy);
-  t.equal(after([3, 3, 3], 80), `${healthy}; 3 unplanned elections in 15 minutes. Run: falcon events /db`);
+  t.equal(after([3, 3, 3], 80), `${healthy}; 3 unplanned elections in 15 minutes. ${advice}`);
   t.equal(
     after([0, 4], 320),
-    `${healthy}; 4 unplanned elections in 15 minutes, so the lease is now 320 ms. Run: falcon events /db`,
+    `${healthy}; 4 unplanned elections in 15 minutes, so the lease is now 320 ms. ${advice}`,
     'also if the primary has restarted since',
   );
   t.equal(
@@ -126,7 +152,7 @@ t.test('a VM that does not serve', (t) => {
       { h2: 'HOST_UNREACHABLE', h3: 'DAEMON_UNREACHABLE' },
     ),
     'DOWN: no host serves: electing a primary needs 2 of the 3 members; h2 and h3 are unreachable. ' +
-      'Run: falcon up /db --node h3 --no-wait && falcon up /db --node h2 --no-wait',
+      'Power h2 on, or repair its network. Run: falcon up /db --node h3 --no-wait',
   );
   t.end();
 });

@@ -20,7 +20,7 @@ export const health: Command = {
   name: 'health',
   summary: 'report in one line whether the VM is protected, for monitoring',
   about:
-    'Prints the state, the reason and a command to run. The exit code is that of a monitoring plugin:\n\n' +
+    'Prints the state, the reason, and what to do. The exit code is that of a monitoring plugin:\n\n' +
     '  0  PROTECTED    the VM tolerates as many host failures as designed\n' +
     '  1  DEGRADED     it tolerates fewer, but at least one\n' +
     '  1  STOPPED      it was shut down\n' +
@@ -28,7 +28,7 @@ export const health: Command = {
     '  2  DOWN         it should serve, and does not\n' +
     '  3  UNKNOWN      the primary cannot be asked, or the check itself failed\n\n' +
     'A scheduled backup that has failed, is overdue or has a warning makes the exit code at least 1.',
-  options: { json: { type: 'boolean', help: 'print state, reason and remedy as a JSON object' } },
+  options: { json: { type: 'boolean', help: 'print state, reason, action and remedy as a JSON object' } },
   usageExit: pluginCodes.UNKNOWN,
   async run(directory, options, output) {
     const found = await check(directory);

@@ -1,4 +1,4 @@
-/** Whether the VM is protected, why not, and what to run. It words the primary's verdict and judges nothing itself. */
+/** Whether the VM is protected, why not, and what to do. It words the primary's verdict and judges nothing itself. */
 import { refuseElsewhere } from '../../api/host/claim.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { healthStateOf } from '../../api/admin/health.js';
@@ -14,20 +14,27 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
-import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
+import { absenceAdvice, ignoranceAdvice } from './absence-advice.js';
+import { run, watch } from './advice.js';
+import type { Advice, Sighting } from './advice.js';
+import { lanAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
 import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
-import { faultsText } from './survival.js';
-import { queuedText, resyncText } from './wait-reasons.js';
+import { concerns, faultsText, leaderOf } from './survival.js';
+import { awaitedNames, queuedText, resyncText } from './wait-reasons.js';
 
 export interface Health {
   readonly state: HealthState;
   readonly reason: string;
-  /** A shell command that repairs the fault or shows more of it, and never discards data. null: there is none. */
+  /** A shell command that repairs the fault or shows more of it, as `Advice` has it. null: there is none. */
   readonly remedy: string | null;
+  /** What a person has to do, before any `remedy`. Absent: nothing. */
+  readonly action?: string;
+  /** The member whose guest serves clients. Absent: none is known to. */
+  readonly servesOn?: string;
   /** What is wrong with the scheduled backups, as `reason` says too. Absent: nothing. */
   readonly backups?: string;
   /** The settings that switch a guarantee off, as `reason` says too. Absent: none. */
@@ -43,9 +50,17 @@ const notReadyTexts = {
   service: 'the guest has not reported that it is ready (vm.ready)',
 } as const;
 
-/** Like `UNPROTECTED: h3 is unreachable. Run: falcon up /srv/db --node h3`. */
-export function healthLine({ state, reason, remedy }: Health): string {
-  return oneLine(`${state}: ${reason}${remedy === null ? '' : `. Run: ${remedy}`}`);
+const pathAction = 'Check the cable, NICs and switch of that path';
+const electionsAction = 'Relieve or repair the hosts whose heartbeats stop';
+
+/** Like `UNPROTECTED: the VM serves on h1; h3 is unreachable. Run: falcon up /srv/db --node h3`. */
+export function healthLine({ state, reason, action, remedy }: Health): string {
+  const parts = [`${state}: ${reason}`, action, remedy === null ? undefined : `Run: ${remedy}`];
+  return oneLine(parts.filter((part) => part !== undefined).join('. '));
+}
+
+function advised(advice: Advice | null): Pick<Health, 'remedy' | 'action'> {
+  return { remedy: advice?.command ?? null, ...(advice?.action !== undefined && { action: advice.action }) };
 }
 
 /** As `healthOf`. It also asks the hosts of replicas that do not respond. Errors: CLUSTER_ELSEWHERE. */
@@ -78,32 +93,52 @@ async function judge(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<
   const majority = majorityOf(rows.length);
   // Without a majority nobody serves, whatever has become of the others.
   if (fates.filter((fate) => fate !== 'unknown').length < majority) return healthOf(cluster, rows);
-  const remedy = falconCommand('up', cluster.directory);
+  const start = run(cluster, 'up');
   if (fates.filter((fate) => fate === 'stopped').length >= majority)
-    return { state: 'STOPPED', reason: 'the replicas were stopped', remedy };
+    return { state: 'STOPPED', reason: 'the replicas were stopped', ...advised(start) };
   const absent = rows.filter((_row, i) => fates[i] !== 'unknown').map(({ node }) => node);
   const reason =
     absent.length === rows.length ? 'no replica is running' : `${listed(absent)} are not running`;
-  return { state: 'DOWN', reason: [reason, ...rows.flatMap(endLines)].join('; '), remedy };
+  const causes = rows.some((row) => 'error' in row && row.ended !== null) && { action: 'Remove that cause' };
+  return {
+    state: 'DOWN',
+    reason: [reason, ...rows.flatMap(endLines)].join('; '),
+    ...advised({ ...causes, ...start }),
+  };
 }
 
 /** `rows`: of all replicas. `primary`: as `verdictBearer` has it. */
 export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primary = primaryOf(rows)): Health {
+  const sighting = { directory: place.directory, config: place.config, rows };
   const [newest] = answered(rows).sort((a, b) => b.view - a.view);
   if (newest === undefined) {
     const errors = rows.flatMap((row) => ('error' in row ? [`${row.node}: ${row.error.code}`] : []));
     const reason = [`no replica responds (${errors.join(', ')})`, ...rows.flatMap(endLines)].join('; ');
-    return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
+    const nodes = rows.map(({ node }) => node);
+    return { state: 'UNKNOWN', reason, ...advised(ignoranceAdvice(sighting, nodes)) };
   }
   // A primary that serves holds the lease. One that does not may have been deposed without knowing.
   if (primary === null || (primary.view < newest.view && !verdictOf(primary).serving))
-    return withoutPrimary(place, rows, newest);
+    return withoutPrimary(sighting, newest);
   const verdict = verdictOf(primary);
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
   const backups = scheduleProblem(place.directory, rows, primary.schedule);
   const deadPaths = deadPathTexts(answered(rows));
+  const unheard = answered(rows).flatMap(({ node, heardInsteadBy = [] }) =>
+    heardInsteadBy.length > 0 ? [node] : [],
+  );
+  const hasAbsent = verdict.members.some(({ standing }) => standing === 'unreachable');
+  const advice =
+    verdictAdvice(sighting, primary) ??
+    (backups && { command: backups.remedy }) ??
+    (unheard.length === 0 ? null : lanAdvice(listed(unheard))) ??
+    (deadPaths.length === 0 ? null : { action: pathAction, ...run(place, 'doctor') }) ??
+    slowdownAdvice(sighting, 'STORAGE_SLOW') ??
+    slowdownAdvice(sighting, 'LINK_SLOW') ??
+    (elections === null ? null : { action: electionsAction, ...run(place, 'events') }) ??
+    slowdownAdvice(sighting, 'CPU_SHORTAGE');
   const weakSettings = weakSettingsOf({
     ...place.config,
     durability: primary.durability,
@@ -112,12 +147,14 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   return {
     state: healthStateOf(verdict),
     reason: [
+      verdict.serving && hasAbsent ? `${what} serves on ${leaderOf(primary)}` : null,
       reason,
       ...(verdict.outage === null ? [] : diskTexts(verdict)),
       ...blockedGuestTexts(place.directory, rows, verdict),
       verdict.notReady && notReadyTexts[verdict.notReady],
       resyncText(primary),
       ...weakSettings,
+      ...unheard.map((node) => `${node}'s tap receives no frames for the VM`),
       ...deadPaths,
       ...slowdownTexts(answered(rows)),
       queuedText(primary),
@@ -126,11 +163,8 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     ]
       .filter((part) => part != null)
       .join('; '),
-    remedy:
-      remedyOf(place, rows, primary) ??
-      backups?.remedy ??
-      (deadPaths.length === 0 ? null : falconCommand('doctor', place.directory)) ??
-      (elections === null ? null : falconCommand('events', place.directory)),
+    ...advised(advice),
+    ...(verdict.serving && { servesOn: leaderOf(primary) }),
     ...(backups && { backups: backups.text }),
     ...(deadPaths.length > 0 && { deadPaths }),
     ...(weakSettings.length > 0 && { weakSettings }),
@@ -146,21 +180,21 @@ async function fateOf(cluster: OpenCluster, row: StatusRow): Promise<'stopped' |
   return last?.decision === 'stop' && last.severity === 'corrected' ? 'stopped' : 'absent';
 }
 
-function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status: ReplicaStatus): Health {
+function withoutPrimary(sighting: Sighting, status: ReplicaStatus): Health {
+  const { directory, rows } = sighting;
   const { node, primary } = status;
   const away = verdictOf(status).members.filter(({ standing }) => standing === 'unreachable');
   if (primary !== null && primary !== node && !away.some((member) => member.node === primary)) {
     const cause = `${node} follows the primary ${primary}, which does not respond to this command`;
     const reason = [cause, ...rows.flatMap(endLines)].join('; ');
-    return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
+    return { state: 'UNKNOWN', reason, ...advised(ignoranceAdvice(sighting, [primary]) ?? watch(sighting)) };
   }
   const cause = `no host serves: electing a primary needs ${majorityOf(rows.length)} of the ${rows.length} members${because(away)}`;
-  const reason = [
-    cause,
-    ...blockedGuestTexts(place.directory, rows, null),
-    ...slowdownTexts(answered(rows)),
-  ].join('; ');
-  return { state: 'DOWN', reason, remedy: repair(place, rows, away) ?? watch(place) };
+  const reason = [cause, ...blockedGuestTexts(directory, rows, null), ...slowdownTexts(answered(rows))].join(
+    '; ',
+  );
+  const nodes = away.map((member) => member.node);
+  return { state: 'DOWN', reason, ...advised(absenceAdvice(sighting, nodes, false) ?? watch(sighting)) };
 }
 
 function protectionText(what: string, verdict: Verdict<string>): string {
@@ -204,65 +238,9 @@ function outageText(what: string, primary: ReplicaStatus, { outage, members }: V
   }
   if (outage === 'disconnected')
     return `${what} runs, but its host is cut off from the LAN${because(members)}`;
-  const names = awaited(primary);
+  const names = awaitedNames(primary);
   if (names.length === 0) return `${what} waits for a member with the newest state${because(members)}`;
   return `${what} waits for the newest state, last known on ${listed(names)}`;
-}
-
-function remedyOf(place: ClusterPlace, rows: readonly StatusRow[], primary: ReplicaStatus): string | null {
-  const verdict = verdictOf(primary);
-  const { outage, members } = verdict;
-  if (outage === 'stopped') return falconCommand('up', place.directory);
-  if (outage === 'booting' || outage === 'failover') return watch(place);
-  if (outage === 'blocked') return repair(place, rows, members) ?? watch(place);
-  if (outage === null && verdict.disksDiffer !== undefined)
-    // It repairs what it can, and otherwise says how to find out whose disk is right.
-    return repair(place, rows, concerns(verdict)) ?? falconCommand('verify', place.directory, '--disks');
-  if (outage !== 'waiting') return repair(place, rows, concerns(verdict));
-  // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.
-  const away = members.filter(
-    ({ node, standing }) => standing === 'unreachable' && awaited(primary).includes(node),
-  );
-  return repair(place, rows, away) ?? falconCommand('status', place.directory);
-}
-
-/** The command for the worst fault among these members; null: they have none. */
-function repair(place: ClusterPlace, rows: readonly StatusRow[], members: readonly Member[]): string | null {
-  const command = (verb: string, ...options: string[]): string =>
-    falconCommand(verb, place.directory, ...options);
-  const first = (...standings: Member['standing'][]): string | undefined =>
-    members.find(({ standing }) => standings.includes(standing))?.node;
-  const failing = (code: string): string[] =>
-    rows
-      .filter((row) => 'error' in row && row.error.code === code)
-      .map(({ node }) => node)
-      .filter((node) => members.some((member) => member.node === node && member.standing === 'unreachable'));
-  const down = [...failing('DAEMON_UNREACHABLE'), ...failing('HOST_UNREACHABLE')];
-  // One replica alone may not make a majority, so the first must not be waited for.
-  const more = down.length > 1 ? ['--no-wait'] : [];
-  if (down.length > 0) return down.map((node) => command('up', '--node', node, ...more)).join(' && ');
-  if (first('unreachable', 'incompatible') !== undefined) return command('doctor');
-  const unready = members.find(({ standing, reason }) => standing === 'faulty' && reason !== undefined);
-  // It says what to repair. A hung QEMU is replaced without an operator, or is the last one.
-  if (unready !== undefined && unready.reason?.code !== 'QEMU_HUNG') return command('doctor');
-  const faulty = first('faulty', 'no-guest');
-  if (faulty !== undefined) return command('events', '--node', faulty);
-  if (first('syncing') !== undefined) return watch(place);
-  const stale = first('out-of-sync');
-  return stale === undefined ? null : command('sync', '--node', stale);
-}
-
-/** A spare backup of a non-deterministic service is normally out of sync. */
-function concerns({ tolerated, designed, members }: Verdict<string>): readonly Member[] {
-  return tolerated < designed ? members : members.filter(({ standing }) => standing !== 'out-of-sync');
-}
-
-function awaited({ bootWait }: ReplicaStatus): string[] {
-  return bootWait?.members.map(({ name }) => name) ?? [];
-}
-
-function watch({ directory }: ClusterPlace): string {
-  return falconCommand('status', directory, '--watch');
 }
 
 function because(members: readonly Member[]): string {

@@ -1,7 +1,7 @@
 /** Whether the VM serves, and which members are not healthy. */
 import { verdictOf } from '../../api/admin/protection.js';
-import type { StatusRow } from '../../api/admin/status.js';
-import type { MemberStanding, MemberVerdict } from '../../guest/verdict.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import type { MemberStanding, MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { primaryOf } from '../replicas.js';
 import { listed } from '../../lib/names.js';
 
@@ -33,4 +33,18 @@ export function faultsText(members: readonly MemberVerdict<string>[]): string {
   return [...groups]
     .map(([text, nodes]) => `${listed(nodes)} ${nodes.length === 1 ? 'is' : 'are'} ${text}`)
     .join(', ');
+}
+
+/** The members whose standing matters. A spare backup of a non-deterministic service is normally out of sync. */
+export function concerns({
+  tolerated,
+  designed,
+  members,
+}: Verdict<string>): readonly MemberVerdict<string>[] {
+  return tolerated < designed ? members : members.filter(({ standing }) => standing !== 'out-of-sync');
+}
+
+/** The primary whose verdict `status` has. A backup relays it if the primary cannot be asked. */
+export function leaderOf({ node, role, primary }: ReplicaStatus): string {
+  return role === 'primary' ? node : (primary ?? node);
 }

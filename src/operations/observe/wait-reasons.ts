@@ -52,6 +52,10 @@ function lostStateLines(
   ];
 }
 
+export function awaitedNames({ bootWait }: ReplicaStatus): string[] {
+  return bootWait?.members.map(({ name }) => name) ?? [];
+}
+
 export function awaitedLine({ name, connected, trouble, wholeAt, disks }: AwaitedMember): string {
   if (disks === 'outdated')
     return `${name}: its disks are outdated: consistent, but not the disks or the generation that the cluster recorded (restored or swapped?)`;

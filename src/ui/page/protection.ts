@@ -15,9 +15,9 @@ const tones: Readonly<Record<Health['state'], Tone>> = {
   UNKNOWN: 'none',
 };
 
-/** A protected VM has a remedy if its backups fail, or its primary keeps changing. */
-function toneOf({ state, remedy }: Health): Tone {
-  return state === 'PROTECTED' && remedy !== null ? 'warn' : tones[state];
+/** A protected VM has advice if, for example, its backups fail or its primary keeps changing. */
+function toneOf({ state, action, remedy }: Health): Tone {
+  return state === 'PROTECTED' && (remedy !== null || action !== undefined) ? 'warn' : tones[state];
 }
 
 /** What is left of a VM without current data: its names. */
@@ -60,7 +60,7 @@ export function vmTitle({ name, directory, guest }: VmView): Child[] {
 }
 
 export function healthBanner(health: Health): Element {
-  const { state, reason, remedy } = health;
+  const { state, reason, action, remedy } = health;
   return html(
     'div',
     { class: 'banner', 'data-tone': toneOf(health) },
@@ -69,6 +69,7 @@ export function healthBanner(health: Health): Element {
       'div',
       {},
       html('p', {}, sentence(reason)),
+      action === undefined ? null : html('p', {}, action),
       remedy === null ? null : html('p', {}, 'Run: ', html('code', {}, remedy)),
     ),
   );

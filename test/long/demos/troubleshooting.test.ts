@@ -1,5 +1,4 @@
-/** Provokes each symptom of the troubleshooting page. The commands must print what it quotes, and its remedy must work. */
-import { readFileSync } from 'node:fs';
+/** Provokes each symptom of the troubleshooting page. `health` must print what the page quotes, and its advice must help. */
 import { dirname, join } from 'node:path';
 
 import t from 'tap';
@@ -9,8 +8,10 @@ import { cutOneWay, failSwitch, hang, slowDown } from '../../../cluster/faults/g
 import { SlowFsync } from '../../../cluster/faults/slow-fsync.js';
 import { fillVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
-import { repositoryRoot } from '../../../src/lib/root.js';
-import { waitUntil } from '../../../src/lib/time.js';
+import { quoted } from '../../../src/lib/shell.js';
+import { Operator } from '../../support/advice.js';
+import type { Act } from '../../support/advice.js';
+import { startProgram } from '../../support/consoles.js';
 import { cli, falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { redisCli, withPassive } from '../../support/passive.js';
@@ -20,9 +21,11 @@ import { answerMs, fillMs, withProtection } from '../../support/steps/bed.js';
 const timeout = 1_200_000;
 t.setTimeout(timeout);
 
-/** Names of members and figures differ between the page and a run. */
-const general = (text: string): string => text.replace(/\d+(\.\d+)?/g, 'N');
-const page = general(readFileSync(join(repositoryRoot, 'docs/operating/troubleshooting.md'), 'utf8'));
+/** Defines `falcon` for a shell. */
+const withFalcon = (line: string): string[] => [
+  '-c',
+  `falcon() { ${quoted(process.execPath)} ${quoted(cli)} "$@"; }; ${line}`,
+];
 
 interface Scene {
   readonly cluster: LiveCluster;
@@ -30,9 +33,10 @@ interface Scene {
   readonly fsync: SlowFsync;
   readonly primary: ReplicaStatus;
   readonly backups: readonly [ReplicaStatus, ReplicaStatus];
-  /** The page has each of the quotes, and the command soon prints them. */
-  readonly prints: (verb: string, ...quotes: string[]) => Promise<void>;
-  /** The command succeeds. */
+  readonly operator: Operator;
+  /** The page has each of the quotes, and `falcon status` soon prints them. */
+  readonly statusHas: (...quotes: string[]) => Promise<void>;
+  /** A command that provokes a symptom. It succeeds. */
   readonly run: (verb: string, ...args: string[]) => Promise<void>;
 }
 
@@ -41,24 +45,17 @@ async function sceneOf(t: Test, cluster: LiveCluster, fsync: SlowFsync): Promise
   await withProtection(cluster);
   const primary = await withPassive(cluster, 2);
   const [one, other] = (await cluster.replicas()).filter(({ node }) => node !== primary.node);
-  const prints: Scene['prints'] = async (verb, ...quotes) => {
-    let printed = '';
-    const hasAll = async (): Promise<boolean> => {
-      const { out } = await runLong(process.execPath, [cli, verb, directory]);
-      printed = out.replaceAll(directory, '/srv/db');
-      return quotes.every((quote) => general(printed).includes(general(quote)));
-    };
-    for (const quote of quotes) t.ok(page.includes(general(quote)), `the page has: ${quote}`);
-    const found = await waitUntil(hasAll, { timeoutMs: fillMs, everyMs: 500 });
-    t.ok(found, `falcon ${verb} prints that`, { printed });
-  };
+  const operator = new Operator(t, directory, (line) => runLong('sh', withFalcon(line)));
+  const statusHas: Scene['statusHas'] = (...quotes) =>
+    operator.reads(async () => (await falcon('status', directory)).out, quotes);
   const run: Scene['run'] = async (verb, ...args) =>
     void t.match(await falcon(verb, directory, ...args), { status: 0 }, `falcon ${verb}`);
   const clusterId = cluster.place.config.cluster.slice(-8);
-  return { cluster, clusterId, fsync, primary, backups: [one!, other!], prints, run };
+  return { cluster, clusterId, fsync, primary, backups: [one!, other!], operator, statusHas, run };
 }
 
-type Symptom = (scene: Scene, t: Test) => Promise<void>;
+/** Returns a part of the reason that must be gone afterwards; by default, all about members. */
+type Symptom = (scene: Scene, t: Test) => Promise<RegExp | void>;
 
 const withClient =
   (symptom: Symptom): Symptom =>
@@ -66,136 +63,188 @@ const withClient =
     const client = await scene.cluster.client(1, 1, { thinkMs: 10 });
     t.teardown(() => client.stop());
     await client.say('write', answerMs);
-    await symptom(scene, t);
+    return symptom(scene, t);
   };
 
+/** Repairs a member only if the first group of `asked` names it. */
+function onNamed(asked: RegExp, repairs: Readonly<Record<string, () => void>>): Act {
+  return { asked, does: (names) => names.match(/h\d/g)?.forEach((node) => repairs[node]?.()) };
+}
+
 const symptoms: Record<string, Symptom> = {
-  async 'a member is unreachable, and its resync is slow'({ cluster, clusterId, backups, prints, run }) {
-    const { node } = backups[0];
-    cluster.signalHost(backups[0], 'SIGKILL');
-    await prints('health', 'UNPROTECTED: h2 is unreachable. Run: falcon up /srv/db --node h2');
-    await prints('status', 'DAEMON_UNREACHABLE  no       no     -        the primary cannot reach it');
-    const repair = slowDown({ clusterId, node, network: 'rep0' }, '20mbit');
-    await run('up', '--node', node, '--no-wait');
-    await prints('health', 'h2 is syncing', 'resyncing h2, 56 % of');
-    repair();
+  async 'the primary is dead'({ cluster, primary, operator, statusHas }, t) {
+    cluster.signalHost(primary, 'SIGKILL');
+    await statusHas('DAEMON_UNREACHABLE  no       no     -        the primary cannot reach it');
+    const { servesOn } = await operator.follows({
+      quotes: ['UNPROTECTED: the VM serves on h1; h2 is unreachable. Run: falcon up /srv/db --node h2'],
+    });
+    t.equal(servesOn, (await cluster.primary()).node);
   },
 
-  async 'there is no majority'({ cluster, backups, prints, run }) {
-    for (const backup of backups) await cluster.kill(backup);
-    await prints(
-      'health',
-      'DOWN: no host serves: electing a primary needs 2 of the 3 members; h2 and h3 are unreachable. ' +
-        'Run: falcon up /srv/db --node h3 --no-wait && falcon up /srv/db --node h2 --no-wait',
+  async 'a resync is slow'({ cluster, clusterId, backups: [backup], operator, run }, t) {
+    cluster.signalHost(backup, 'SIGKILL');
+    await cluster.kill(backup);
+    const repair = slowDown({ clusterId, node: backup.node, network: 'rep0' }, '20mbit');
+    await run('up', '--node', backup.node, '--no-wait');
+    const { remedy } = await operator.sees(
+      'h2 is syncing',
+      'resyncing h2, 56 % of',
+      'Run: falcon status /srv/db --watch',
     );
-    for (const { node } of backups) await run('up', '--node', node, '--no-wait');
+    const watch = startProgram(t, process.execPath, [cli, ...remedy!.split(' ').slice(1)]);
+    await t.resolves(watch.out.expect(/syncing, \d+ % of/), 'the command shows the progress');
+    repair();
+    await t.resolves(
+      watch.out.expect(/^PROTECTED: the VM tolerates 1 host failure(?!; h\d is)/m),
+      'and the end',
+    );
   },
 
-  async 'no replica is running'({ cluster, primary, backups, prints, run }) {
+  async 'there is no majority'({ cluster, backups, operator }) {
+    for (const backup of backups) await cluster.kill(backup);
+    await operator.follows({
+      quotes: [
+        'DOWN: no host serves: electing a primary needs 2 of the 3 members; h2 and h3 are unreachable. ' +
+          'Run: falcon up /srv/db --node h2 --no-wait && falcon up /srv/db --node h3 --no-wait',
+      ],
+    });
+  },
+
+  async 'no replica is running'({ cluster, primary, backups, operator }) {
     for (const replica of [...backups, primary]) await cluster.kill(replica);
-    await prints('health', 'DOWN: no replica is running', 'Run: falcon up /srv/db');
-    await run('up');
+    await operator.follows({ quotes: ['DOWN: no replica is running', 'Run: falcon up /srv/db'] });
   },
 
-  async 'the VM waits for the newest state'({ cluster, primary, backups, prints, run }) {
+  async 'the VM waits for the newest state'({ cluster, primary, backups, operator, run }) {
     for (const backup of backups) cluster.signalHost(backup, 'SIGKILL');
     await cluster.kill(primary);
     for (const { node } of backups) await run('up', '--node', node, '--no-wait');
-    await prints(
-      'health',
-      'DOWN: the VM waits for the newest state, last known on h3',
-      'the paused guest of h3 is kept (it waits for its daemon)',
-      'Run: falcon up /srv/db --node h3',
-    );
-    await run('up', '--node', primary.node);
+    await operator.follows({
+      quotes: [
+        'DOWN: the VM waits for the newest state, last known on h3',
+        'the paused guest of h3 is kept (it waits for its daemon)',
+        'Run: falcon up /srv/db --node h3',
+      ],
+    });
   },
 
-  async 'the VM hangs'({ primary, backups, prints }) {
-    const repair = hang(...[primary, ...backups].map(({ guest }) => guest.pid!));
-    await prints(
-      'health',
-      'DOWN: the VM hangs, and no backup can take its place; ',
-      'faulty (QEMU_HUNG: its QEMU does not respond)',
-    );
-    repair();
+  async 'the VM hangs'({ primary, backups, operator }) {
+    const repairs = [primary, ...backups].map(({ node, guest }) => [node, hang(guest.pid!)] as const);
+    await operator.follows({
+      quotes: [
+        'DOWN: the VM hangs, and no backup can take its place; h1, h2 and h3 are faulty (QEMU_HUNG: its QEMU does not respond)',
+        'Check h1, h2 and h3 for a stopped QEMU process or hung storage',
+      ],
+      act: onNamed(/^Check (.*) for a stopped QEMU/, Object.fromEntries(repairs)),
+    });
   },
 
-  async 'the state is unknown'({ primary, backups, prints }) {
-    const repair = hang(...[primary, ...backups].map(({ pid }) => pid));
-    await prints('health', 'UNKNOWN:', 'no replica responds');
-    repair();
+  async 'the state is unknown'({ primary, backups, operator }) {
+    const repairs = [primary, ...backups].map(({ node, pid }) => [node, hang(pid)] as const);
+    await operator.follows({
+      quotes: ['UNKNOWN:', 'no replica responds', 'for a stopped falcond process, hung storage or overload'],
+      act: onNamed(/^Check (.*) for a stopped falcond/, Object.fromEntries(repairs)),
+    });
   },
 
-  async 'a member is faulty'({ cluster, backups, prints }) {
-    const repair = fillVolume(join(cluster.directory, backups[0].node));
-    await prints(
-      'health',
-      'UNPROTECTED: h3 is faulty (LOG_VOLUME_FULL: the volume of its log is full)',
-      'Run: falcon doctor /srv/db',
-    );
-    repair();
+  async 'a member is faulty'({ cluster, backups, operator }) {
+    const full = join(cluster.directory, backups[0].node);
+    const repair = fillVolume(full);
+    await operator.follows({
+      quotes: [
+        'UNPROTECTED: h3 is faulty (LOG_VOLUME_FULL: the volume of its log is full)',
+        'Free space on h3, in the file system of /srv/db/h3',
+      ],
+      act: { asked: /^Free space .* of (\S+),/, does: (path) => path === full && repair() },
+    });
   },
 
-  async 'a guest is frozen'({ primary: { node }, prints, run }) {
+  async 'a guest is frozen'({ primary: { node }, operator, statusHas, run }) {
     const fault = ['--severity', 'fatal', '--source', 'smartd', '--detail', 'DIMM 3 has lost a row'];
     await run('report', '--node', node, ...fault);
-    await prints(
-      'health',
-      'PROTECTED: the VM tolerates 1 host failure; h1 is faulty',
-      'Run: falcon events /srv/db --node h1',
-    );
-    await prints(
-      'status',
+    await statusHas(
       ': GUEST_FROZEN smartd: DIMM 3 has lost a row',
       'To discard it and resync the replica: falcon discard /srv/db --node h1',
     );
-    await run('report', '--node', node, '--severity', 'mended');
-    await run('discard', '--node', node);
+    await operator.follows({
+      quotes: [
+        'PROTECTED: the VM tolerates 1 host failure; h1 is faulty',
+        'Run: falcon discard /srv/db --node h1',
+      ],
+      // The reported fault has no cause here that could be repaired.
+      act: {
+        asked: /^Repair what froze its guest \(.*DIMM 3.* falcon dump/,
+        does: () => run('dump', '--node', node),
+      },
+    });
   },
 
-  async 'a member cannot join'({ cluster, backups, prints, run }) {
+  async 'a member cannot join'({ cluster, backups: [backup], operator, statusHas }) {
     const { timing } = cluster.place.config;
-    await cluster.kill(backups[0]);
+    await cluster.kill(backup);
     cluster.configure(() => ({ timing: { ...timing, leaseMs: timing.leaseMs - 1 } }));
-    await cluster.launch(backups[0].node);
-    cluster.configure(() => ({ timing }));
-    await prints('status', 'h2 refuses h3: SETTINGS_DIFFER: timing.leaseMs is 40 on h2 and 200 on h3');
-    await cluster.kill(await cluster.replica(backups[0].node));
-    await run('up', '--node', backups[0].node);
+    await cluster.launch(backup.node);
+    await statusHas('h2 refuses h3: SETTINGS_DIFFER: timing.leaseMs is 40 on h2 and 200 on h3');
+    await operator.follows({
+      quotes: ['Give falcon.json on h3 the settings of the others', 'Run: falcon restart /srv/db --node h3'],
+      act: onNamed(/^Give falcon.json on (\S+) .*timing.leaseMs/, {
+        [backup.node]: () => cluster.configure(() => ({ timing })),
+      }),
+    });
   },
 
-  "clients' frames do not reach a host": withClient(async ({ clusterId, backups, prints }) => {
-    const repair = cutOneWay({ clusterId, node: backups[0].node, network: 'lan0' }, 'in');
-    await prints('status', "LAN_SILENT: h2's tap receives no frames for the VM");
-    repair();
-  }),
+  "clients' frames do not reach a host": withClient(
+    async ({ clusterId, backups: [{ node }], operator, statusHas }) => {
+      const repair = cutOneWay({ clusterId, node, network: 'lan0' }, 'in');
+      await statusHas("LAN_SILENT: h2's tap receives no frames for the VM");
+      await operator.follows({
+        quotes: ["h2's tap receives no frames for the VM"],
+        act: onNamed(/^Check the bridge, .* LAN on (.*)/, { [node]: repair }),
+      });
+      return /receives no frames|faulty/;
+    },
+  ),
 
-  async 'a path is down'({ clusterId, prints }) {
-    const repair = failSwitch(clusterId);
-    await prints('health', 'the path from h2 (10.0.0.2) to h1 (10.0.0.1) is down');
-    repair();
+  async 'a path is down'({ clusterId, operator }) {
+    await operator.follows({
+      act: { asked: /^Check the cable, NICs and switch/, does: failSwitch(clusterId) },
+      quotes: ['the path from h2 (10.0.0.2) to h1 (10.0.0.1) is down', 'Run: falcon doctor /srv/db'],
+      shows: /^(BAD|warn) .*10\.77\.0\.\d/m,
+    });
+    return /is down/;
   },
 
-  async 'elections are frequent'({ cluster, prints }) {
+  async 'elections are frequent'({ cluster, operator }, t) {
+    let stalled = '';
     for (let left = 3; left > 0; left--) {
-      const { pid, view } = await withProtection(cluster);
+      const { node, pid, view } = await withProtection(cluster);
       const repair = hang(pid);
+      stalled = node;
       await cluster.primary(view, fillMs).finally(repair);
     }
-    await prints('health', '4 unplanned elections in 15 minutes', 'Run: falcon events /srv/db');
+    const { view } = await withProtection(cluster);
+    await operator.follows({
+      quotes: ['4 unplanned elections in 15 minutes', 'Run: falcon events /srv/db'],
+      shows: new RegExp(`the heartbeats of ${stalled} stopped`),
+      // Their stalls have ended. The warning stays for its 15 minutes.
+      act: { asked: /^Relieve or repair the hosts whose heartbeats stop/, does: () => undefined },
+    });
+    t.equal((await cluster.primary()).view, view, 'there is no further election');
   },
 
-  'the VM is slow': withClient(async ({ clusterId, fsync, backups, prints }) => {
-    const repair = fsync.delay(`falcon-${clusterId}-${backups[0].node}`, 100);
-    await prints('health', 'slow storage on h2 (an fsync takes 100 ms)');
-    repair();
+  'the VM is slow': withClient(async ({ clusterId, fsync, backups: [{ node }], operator }) => {
+    const repair = fsync.delay(`falcon-${clusterId}-${node}`, 100);
+    await operator.follows({
+      quotes: ['slow storage on h2 (an fsync takes 100 ms)', 'Relieve or replace the storage of h2'],
+      act: onNamed(/^Relieve or replace the storage of (.*)/, { [node]: repair }),
+    });
+    return /slow storage/;
   }),
 
-  async 'the VM is stopped'({ cluster, prints, run }) {
+  async 'the VM is stopped'({ cluster, operator }) {
     // The service is the guest's only job, so the guest powers off without it.
     await redisCli(cluster, 'SHUTDOWN', 'NOSAVE');
-    await prints('health', 'STOPPED: the VM powered itself off', 'Run: falcon up /srv/db');
-    await run('up');
+    await operator.follows({ quotes: ['STOPPED: the VM powered itself off', 'Run: falcon up /srv/db'] });
   },
 };
 
@@ -209,7 +258,8 @@ void t.test('troubleshooting', { skip: whyNoNamespaces() ?? whyNoVolumes() ?? fa
   t.match(await cluster.up(), { status: 0 });
   for (const [name, symptom] of Object.entries(symptoms)) {
     await t.test(name, { timeout: 300_000 }, async (t) => {
-      await symptom(await sceneOf(t, cluster, fsync), t);
+      const scene = await sceneOf(t, cluster, fsync);
+      await scene.operator.isHelped((await symptom(scene, t)) ?? undefined);
       await t.resolves(withProtection(cluster), 'the VM is protected again');
     });
   }

@@ -30,7 +30,7 @@ t.test('names, events and guest output are text', limit, async (t) => {
   const vm = new FakeVm('db');
   vm.current = {
     ...{ ...vm.current, name: markup, directory: markup },
-    health: { state: 'DOWN', reason: markup, remedy: markup },
+    health: { state: 'DOWN', reason: markup, action: markup, remedy: markup },
     backups: [markup],
     hosts: [
       {

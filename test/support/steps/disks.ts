@@ -40,7 +40,7 @@ export const volumeFills: Step = async (t, bed) => {
   await bed.expectServed(t);
   await bed.expectHealth(
     t,
-    new RegExp(`^UNPROTECTED: ${node} is faulty \\(\\w+_VOLUME_FULL.*Run: falcon doctor`),
+    new RegExp(`^UNPROTECTED: ${node} is faulty \\(\\w+_VOLUME_FULL.*Free space on ${node}`),
   );
   t.match(
     (await falcon('doctor', cluster.directory)).out,
