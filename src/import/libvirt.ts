@@ -13,15 +13,18 @@ import { readStorage } from './libvirt-disks.js';
 import type { DiskOverrides } from './libvirt-disks.js';
 import { refuse } from './refusal.js';
 import type { SourceVm } from './source-vm.js';
+import { noteSecurityLabel } from './security-label.js';
 import type { XmlElement } from './xml.js';
 
 /** They concern libvirt's own bookkeeping on the old host, and the guest cannot see them. */
-const bookkeeping = ['@type', '@id', 'name', 'title', 'description', 'metadata', 'seclabel', 'resource'];
+const bookkeeping = ['@type', '@id', 'name', 'title', 'description', 'metadata', 'resource'];
 
 /** Errors: IMAGE_UNUSABLE, USAGE. */
 export function readDomain(domain: XmlElement, overrides: DiskOverrides, differences: Differences): SourceVm {
   if (domain.name !== 'domain') refuse(`the XML describes a <${domain.name}>, not a libvirt <domain>`);
   domain.ignore(...bookkeeping);
+  for (const label of domain.children('seclabel'))
+    noteSecurityLabel((name) => label.done().attribute(name), differences);
   const os = domain.child('os');
   const devices = domain.child('devices');
   const machine = readPlatform(os, devices);

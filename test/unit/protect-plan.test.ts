@@ -121,6 +121,17 @@ void t.test('settings of the host, and unknown ones, are listed', async (t) => {
   );
 });
 
+void t.test('a security label is named with its replacement', async (t) => {
+  const findings = new Findings(false, []);
+  const labels = "<seclabel type='static' model='selinux'/><seclabel model='dac'/><seclabel type='none'/>";
+  noteHostSettings(domain('', labels), [], findings.differences);
+  t.match(linesOf(findings), [
+    /^changed: <seclabel model='selinux'>: Landlock confines .* replaces libvirt's SELinux label$/,
+    /^changed: <seclabel model='dac'>: QEMU runs as a user of its own$/,
+    /^changed: <seclabel>: Landlock confines .* has it$/,
+  ]);
+});
+
 void t.test('a VLAN goes into the XML and back', async (t) => {
   const xml = domain('');
   const nic = xml.devices('interface')[0]!;

@@ -3,10 +3,11 @@ import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
 import { attributeOf, childrenOf } from '../../adapters/libvirt/domain-xml.js';
 import type { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { Differences } from '../../import/differences.js';
+import { noteSecurityLabel } from '../../import/security-label.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { nameOf } from './fit-domain.js';
 
-/** libvirt's bookkeeping, and what Falcon copies or has a back end for. */
+/** libvirt's bookkeeping, and what Falcon copies, replaces or has a back end for. */
 const accountedFor = [
   /^(@|(seclabel|metadata)\b)/,
   /^os\/(kernel|initrd|loader|nvram|@?firmware|smbios)\b/,
@@ -32,6 +33,8 @@ export function noteHostSettings(xml: DomainXml, bridges: readonly string[], dif
         .join(' of '),
     );
   }
+  for (const label of childrenOf(xml.find(), 'seclabel'))
+    noteSecurityLabel((name) => label.getAttribute(name), differences);
   if (xml.find('iothreads') !== undefined) differences.dropped('<iothreads>');
   if (xml.find('cpu', 'cache')?.getAttribute('mode') === 'passthrough')
     differences.changed("<cache mode='passthrough'> becomes an emulated cache");
