@@ -26,7 +26,9 @@ import type { Confinement } from './host/confinement.js';
 import { hasKvm } from './qemu/accelerator.js';
 import { forwards, verdictsOf } from './host/firewall.js';
 import type { Verdicts } from './host/firewall.js';
-import { installedQemuVersion, newerQemuVersion } from './qemu/qemu-version.js';
+import { whyUnconfined } from './qemu/confinement.js';
+import type { Unconfined } from './qemu/confinement.js';
+import { installedQemu, newerQemuVersion, qemuVersionOf } from './qemu/qemu-version.js';
 import type { ConfiguredVm } from './qemu/qemu-version.js';
 
 export interface RdmaPort {
@@ -77,6 +79,8 @@ export interface HostFacts {
   readonly numa?: { readonly nodes: number; readonly balancing: boolean };
   /** Older releases omit it. */
   readonly confinement?: Confinement;
+  /** Why QEMU would run without Landlock; null: it is confined. Older releases omit it. */
+  readonly unconfined?: Unconfined | null;
   /** Its swtpm is the system's, and not the package's. */
   readonly systemSwtpm?: boolean;
   /** Since 1970, when the host looked. */
@@ -91,7 +95,8 @@ const forcedBytes = 4096;
 export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostFacts {
   const directory = existingPart(resolve(wanted));
   const rules = firewallRules();
-  const installed = installedQemuVersion(vm);
+  const binary = installedQemu(vm);
+  const installed = binary === null ? null : qemuVersionOf(binary);
   return {
     kernel: release(),
     node: process.versions.node,
@@ -122,6 +127,7 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
     numa: numaFacts(),
     confinement: confinement(),
+    unconfined: whyUnconfined(binary),
     systemSwtpm: swtpmProgram === '/usr/bin/swtpm',
     timeMs: Date.now(),
   };

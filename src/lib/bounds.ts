@@ -288,6 +288,8 @@ export const defaultBounds = {
   orphanFilesMaxBytes: 1 << 17,
   /** How often an adopted QEMU and its swtpm, which are no children of the daemon, are looked for. */
   orphanLookMs: 250,
+  /** For QEMU to print its version under Landlock. */
+  confinementProbeMs: 30_000,
   /** Of a device state, a dirty log or a screenshot. QEMU loads no larger state. */
   qemuFileMaxBytes: 256 << 20,
   /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */

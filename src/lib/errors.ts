@@ -190,6 +190,7 @@ export const errorTable = {
     exit: x.failure,
     text: 'the configured QEMU is of an earlier release',
   },
+  QEMU_UNCONFINED: { severity: 'warning', exit: x.failure, text: 'QEMU runs without Landlock' },
   VM_LINK: { severity: 'error', exit: x.failure, text: 'the link to QEMU failed' },
   FLOW_STATE: { severity: 'error', exit: x.failure, text: 'the state of the connections is not valid' },
   TAP_OPEN: { severity: 'fatal', exit: x.failure, text: 'the tap cannot be opened' },

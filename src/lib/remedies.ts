@@ -130,6 +130,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   QEMU_LOST:
     "Read `qemu.log` in the node's directory, and look for an out-of-memory kill. The replica is resynced by itself.",
   QEMU_OUTDATED: 'Remove `vm.qemu`, or build it from this release, and run `falcon restart`.',
+  QEMU_UNCONFINED: '`falcon doctor` has the cause and its remedy. The VM runs meanwhile.',
   QMP_FAILED: "Read `qemu.log` in the node's directory, and check that `vm.qemu` is Falcon's build of QEMU.",
   QMP_TIMEOUT:
     "Check the host's load and disks. On slow hosts, raise `timeouts.qmpRequestMs` and `timeouts.qemuStartMs`.",

@@ -2,6 +2,7 @@
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { whyUnconfined } from '../../src/adapters/qemu/confinement.js';
 import { probeCpu } from '../../src/adapters/qemu/cpu-probe.js';
 import { KvmGuest } from '../../src/adapters/qemu/kvm-guest.js';
 import { bestOf } from '../../src/operations/create/cpu-choice.js';
@@ -24,6 +25,7 @@ function guestIn(directory: string, cpuModel: string): KvmGuest {
   mkdirSync(directory);
   return new KvmGuest({
     binary: qemu,
+    isConfined: whyUnconfined(qemu) === null,
     accelerator: 'kvm',
     cpuModel,
     cpus: 1,

@@ -4,6 +4,7 @@ import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { loadNative } from '../../src/adapters/addon/native.js';
+import { whyUnconfined } from '../../src/adapters/qemu/confinement.js';
 import { guestUser } from '../../src/adapters/qemu/guest-user.js';
 import { oneEmulated } from '../../src/adapters/qemu/qemu-arguments.js';
 import { QemuGuest, type QemuOptions } from '../../src/adapters/qemu/qemu.js';
@@ -89,6 +90,7 @@ export class Host implements GuestCallbacks {
       ready: 'service',
       readyAfterMs: 0,
       binary: qemuBinary(),
+      isConfined: whyUnconfined(qemuBinary()) === null,
       ...guestImage(),
       macs: ['52:54:00:fa:1c:01'],
       mtu: 1500,

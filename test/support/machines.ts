@@ -130,6 +130,7 @@ export class Machines {
       ...['--quiet', '--boot', '--register=no', '--keep-unit', '--capability=all', '--private-users=no'],
       ...['--resolv-conf=off', '--timezone=off', '--link-journal=no', '--bind=/dev/net/tun'],
       ...(this.shared === null ? [] : [`--bind=${this.shared}:/var/lib/falcon-shared`]),
+      '--system-call-filter=landlock_create_ruleset landlock_add_rule landlock_restrict_self',
       `--directory=${root}`,
       `--machine=falcon-${this.id}-${name}`,
       `--hostname=${name}`,

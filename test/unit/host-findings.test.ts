@@ -41,6 +41,8 @@ t.test('what is missing, and how much that matters', (t) => {
   t.same(confined({ apparmorProfiles: ['/usr/bin/falcon'] }), ['warning AppArmor']);
   t.same(confined({ firewalldPorts: ['22', '7400-7499'] }), []);
   t.same(confined({ firewalldPorts: ['22'] }), ['warning firewalld']);
+  t.same(troubles({ unconfined: null }), []);
+  t.same(troubles({ unconfined: { cause: 'kernel', detail: 'no Landlock' } }), ['warning confinement']);
   t.same(troubles({ kvm: false, realtime: false }), ['warning KVM', 'warning realtime']);
   t.same(troubles({ shmFreeBytes: 3 * gibibyte }), ['warning /dev/shm']);
   t.same(troubles({ shmFreeBytes: gibibyte }), ['bad /dev/shm']);
@@ -141,6 +143,6 @@ t.test('this host', (t) => {
   t.ok(facts.forcesMs.length > 0 && facts.forcesMs.every((ms) => ms >= 0));
   t.match(facts.kernel, /^\d+\./);
   t.ok(facts.shmFreeBytes > 0 && facts.diskFreeBytes > 0);
-  t.equal(findingsOf({ ...facts, qemu: null }, null).length, 14);
+  t.equal(findingsOf({ ...facts, qemu: null }, null).length, 15);
   t.end();
 });

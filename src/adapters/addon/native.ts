@@ -332,9 +332,14 @@ export function loadNative(): NativeAddon {
   return loaded;
 }
 
-/** From the folder FALCON_NATIVE, or from build/native, which the build links to its result. Errors: ADDON_MISSING. */
+/** In the folder FALCON_NATIVE, or in build/native, which the build links to its result. */
+export function nativePath(name: string): string {
+  return join(process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native'), name);
+}
+
+/** Errors: ADDON_MISSING. */
 export function loadAddon(name: string): NativeAddon {
-  const file = join(process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native'), name);
+  const file = nativePath(name);
   if (!existsSync(file)) throw new FalconError('ADDON_MISSING', `no ${file}; run make build`);
   return createRequire(import.meta.url)(file) as NativeAddon;
 }

@@ -79,7 +79,7 @@ export class Machine {
       writeFileSync(qemuLogOf(options), '', { mode: 0o600 });
       const files = { dirty, state, screen, core, note, flows, ram: ramDescriptor(ramPath) };
       const logs = openLogs(options, own);
-      const spawned = spawnQemu(options, ramPath, files, more);
+      const spawned = spawnQemu(options, files, more);
       return new Machine(options, { ...spawned, ramPath, logs, note: first, isAdopted: false }, to);
     } catch (error) {
       for (const fd of opened) closeSync(fd);

@@ -13,6 +13,8 @@ import type { ProcessId } from '../../lib/process-identity.js';
 import type { Warn } from '../../lib/side-job.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
+import { launchCommand, qemuAccess } from './confinement.js';
+import type { Access } from './confinement.js';
 import type { Handover } from './incoming.js';
 import { openIntents } from './intent-files.js';
 import { keptNames } from './orphan.js';
@@ -51,6 +53,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly ramName: string;
   /** As `user`, for the swtpm of a VM with a TPM. */
   readonly tpmUser?: number | null;
+  /** QEMU and swtpm run under Landlock. See `whyUnconfined`. */
+  readonly isConfined: boolean;
   /** As in `nodePaths`. */
   readonly handover?: Handover;
   /** Absent: QEMU records none. */
@@ -99,7 +103,6 @@ export type QemuFiles = Omit<KeptFds, keyof Channels>;
 /** Returns the daemon's ends of the channels too. Errors: VM_LINK, QEMU_FAILED. */
 export function spawnQemu(
   options: QemuOptions,
-  ramPath: string,
   files: QemuFiles,
   more: readonly string[],
 ): { readonly process: QemuProcess; readonly fds: KeptFds; readonly hasIntents: boolean } {
@@ -113,7 +116,7 @@ export function spawnQemu(
       theirs.listener = loadNative().listenAt(options.survival.socket);
     }
     const fds = { ...files, ...(ours as Channels) };
-    const command = [...commandOf(options, ramPath), ...more];
+    const command = [...commandOf(options), ...more];
     return {
       process: spawnWith(options, command, fds, theirs as Channels, intents),
       fds,
@@ -127,10 +130,11 @@ export function spawnQemu(
   }
 }
 
-function commandOf(options: QemuOptions, ramPath: string): string[] {
+function commandOf(options: QemuOptions): string[] {
   const args = qemuArguments({
     ...options,
-    ramPath,
+    // Its name may be a link to the daemon's descriptor, which a confined process cannot follow.
+    ramPath: `/proc/self/fd/${keptFd('ram')}`,
     tpmFd: firstTapFd + options.tapFds.length,
     netdevs: options.tapFds.map((_fd, card) => {
       const socket = card === 0 ? options.vmSocket : `${options.vmSocket}.${card}`;
@@ -145,16 +149,29 @@ function commandOf(options: QemuOptions, ramPath: string): string[] {
   return [options.binary, ...args, ...monitor, '-mon', 'chardev=monitor,mode=control'];
 }
 
+/** QEMU may not remove files, so the sockets of the last one are removed for it. */
+function prepareAccess(options: QemuOptions): Access {
+  const listeners = [options.qmpSocket, options.vncSocket, options.handover?.socket].flatMap(
+    (one) => one ?? [],
+  );
+  for (const path of listeners) rmSync(path, { force: true });
+  const sockets = [options.vmSocket, ...listeners];
+  return qemuAccess({ ...options, sockets, reopened: [keptFd('ram'), keptFd('core')] });
+}
+
 function spawnWith(
-  { disks, tpmUser = null, vmSocket, tapFds }: QemuOptions,
+  options: QemuOptions,
   command: readonly string[],
   kept: KeptFds,
   { console, monitor, ready, log, listener }: Channels & { readonly listener?: number },
   intents: readonly number[],
 ): QemuProcess {
-  const swtpm = disks.some(isTpm) ? spawnSwtpm(tpmUser, { fd: log, prefix: swtpmPrefix(vmSocket) }) : null;
+  const { disks, tpmUser = null, vmSocket, tapFds, isConfined } = options;
+  const [program, words] = launchCommand(command, isConfined ? prepareAccess(options) : null);
+  const tpmLog = { fd: log, prefix: swtpmPrefix(vmSocket) };
+  const swtpm = disks.some(isTpm) ? spawnSwtpm(tpmUser, tpmLog, isConfined) : null;
   try {
-    const child = spawn('setpriv', ['--no-new-privs', '--', ...command], {
+    const child = spawn(program, words, {
       stdio: [
         ...(['ignore', log, log, console, monitor, ready, listener ?? 'ignore'] as const),
         ...keptNames.map((name) => kept[name]),

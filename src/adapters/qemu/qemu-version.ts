@@ -18,12 +18,17 @@ export function qemuVersionOf(binary: string): string | null {
   return readTrimmed(join(dirname(binary), 'source-version'));
 }
 
-/** Of the QEMU that a daemon started now would use. Builds nothing. */
-export function installedQemuVersion(vm: ConfiguredVm | null): string | null {
+/** The QEMU that a daemon started now would use. Builds nothing. */
+export function installedQemu(vm: ConfiguredVm | null): string | null {
   if (vm !== null && vm.kind !== 'qemu') return null;
   const binary =
     vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find', ...buildOptionsOf(vm ?? {}));
-  return binary === null || binary === '' ? null : qemuVersionOf(binary);
+  return binary === '' ? null : binary;
+}
+
+export function installedQemuVersion(vm: ConfiguredVm | null): string | null {
+  const binary = installedQemu(vm);
+  return binary === null ? null : qemuVersionOf(binary);
 }
 
 /** The newer version of the same series in this host's apt lists, or null. */

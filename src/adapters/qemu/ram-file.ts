@@ -66,7 +66,7 @@ export function adoptRamFile(
   return join(directory, entry);
 }
 
-/** For those who open it by name: QEMU, the data plane, and peers on the fabric `shm`. Errors: those of the file system. */
+/** For those who open it by name: the data plane, and peers on the fabric `shm`. Errors: those of the file system. */
 export function restoreRamName(path: string): void {
   const fd = ramDescriptor(path);
   const [own, named] = [fstatSync(fd), statSync(path, { throwIfNoEntry: false })];

@@ -4,6 +4,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { BuiltinGuest } from '../../adapters/addon/builtin-guest.js';
+import { whyUnconfined } from '../../adapters/qemu/confinement.js';
 import { probeCpu } from '../../adapters/qemu/cpu-probe.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { guestUser } from '../../adapters/qemu/guest-user.js';
@@ -106,8 +107,11 @@ export function makeGuest(
   const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
   const disks = diskPlaces(cluster, node);
   const { silent, ...survivor } = inherited;
+  const unconfined = whyUnconfined(files.binary);
+  if (unconfined !== null) warn(`QEMU_UNCONFINED: ${unconfined.detail}`);
   const options: QemuOptions = {
     ...files,
+    isConfined: unconfined === null,
     ...{ accelerator, cpus, cpuModel, memoryMiB },
     disks,
     intents,

@@ -1,5 +1,5 @@
 /** `falcon selftest` on this machine: it passes, it finds planted faults, and it leaves nothing behind. */
-import { closeSync, openSync, readdirSync, readFileSync, writeSync } from 'node:fs';
+import { closeSync, openSync, readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -40,7 +40,9 @@ function leftovers({ cluster }: SelftestRun): unknown[] {
 
 async function ramFileOf(run: SelftestRun, node: string): Promise<string> {
   const { guest } = await statusOf(openCluster(directoryOf(run)), node);
-  return /mem-path=([^,]+)/.exec(commandLine(guest.pid!)!.join(' '))![1]!;
+  return readlinkSync(
+    /mem-path=([^,]+)/.exec(commandLine(guest.pid!)!.join(' '))![1]!.replace('self', String(guest.pid)),
+  );
 }
 
 function overwrite(path: string, position: number, bytes: Buffer): void {

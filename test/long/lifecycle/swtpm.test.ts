@@ -4,6 +4,7 @@ import type { Duplex } from 'node:stream';
 
 import t from 'tap';
 
+import { whyUnconfined } from '../../../src/adapters/qemu/confinement.js';
 import { hasSwtpm, spawnSwtpm, swtpmControlFd } from '../../../src/adapters/qemu/swtpm.js';
 import { ByteReader } from '../../../src/lib/byte-reader.js';
 
@@ -11,7 +12,7 @@ import { ByteReader } from '../../../src/lib/byte-reader.js';
 const [init, stop] = [Buffer.from('0000000200000000', 'hex'), Buffer.from('0000000e', 'hex')];
 
 void t.test('swtpm leaks no descriptor', { skip: !hasSwtpm() && 'needs swtpm' }, async (t) => {
-  const swtpm = spawnSwtpm(null, { fd: process.stderr.fd, prefix: 'swtpm: ' });
+  const swtpm = spawnSwtpm(null, { fd: process.stderr.fd, prefix: 'swtpm: ' }, whyUnconfined(null) === null);
   t.teardown(() => void swtpm.kill('SIGKILL'));
   const control = swtpm.stdio[swtpmControlFd] as Duplex;
   const replies = new ByteReader(control);

@@ -1,0 +1,25 @@
+/** Whether a host confines QEMU and swtpm to their VM's files. */
+import type { HostFacts } from '../../adapters/host-facts.js';
+import type { Unconfined } from '../../adapters/qemu/confinement.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import type { Judged } from './platform-findings.js';
+
+const remedies: Readonly<Record<Unconfined['cause'], string>> = {
+  kernel:
+    "boot a kernel with Landlock: update it (RHEL 9.6 has it), or add landlock to its lsm= list; in a container, allow Landlock's system calls",
+  launcher: 'reinstall the package, or run make build',
+  preload: 'unset LD_PRELOAD',
+  program: 'leave vm.qemu unset, or name a binary that cluster/qemu/build has made',
+};
+
+/** Nothing for a host that runs no QEMU, or whose release does not report it. */
+export function qemuConfinementChecks(
+  { unconfined }: HostFacts,
+  config: ClusterConfig | null,
+  node: NodeConfig | null,
+): Record<string, Judged> {
+  if (unconfined === undefined || node?.vm === false || config?.vm.kind === 'none') return {};
+  if (unconfined === null) return { confinement: ['good', 'Landlock'] };
+  const found = `QEMU runs unconfined, and can open all that any user can: ${unconfined.detail}`;
+  return { confinement: ['warning', found, remedies[unconfined.cause]] };
+}
