@@ -2,10 +2,11 @@
 import { existsSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 
-import { isMap, isScalar, parseDocument } from 'yaml';
+import { isMap, isScalar, Lexer, LineCounter, parseDocument } from 'yaml';
+import type { Document } from 'yaml';
 
 import { bounds } from '../lib/bounds.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { decodeText, readSmallFile } from './document.js';
 
 /** The type and the key, after any options of an authorized_keys line. */
@@ -16,7 +17,6 @@ const userDataHeader = /^\s*(#cloud-config|#!|#include|#cloud-boothook|#part-han
 
 /** cloud-init looks for the header of a MIME message in so many bytes. */
 const mimeScanBytes = 4096;
-const unpackedMaxBytes = 64 * 1024 * 1024;
 
 /** `given`: a public key, or a file with one on each line. Errors: USAGE. */
 export function readSshKeys(given: string): string[] {
@@ -53,21 +53,58 @@ export function readUserData(path: string): Buffer {
   );
 }
 
-/** As cloud-init reads it: YAML 1.1, in which the last of two equal keys counts. */
 function requireYaml(text: string, path: string): void {
-  const { errors, contents } = parseDocument(text, { version: '1.1', uniqueKeys: false });
+  if (hasTooManyTokens(text))
+    throw new FalconError('USAGE', `--user-data ${path} has more than ${bounds.yamlTokensMax} YAML tokens`);
+  const lineCounter = new LineCounter();
+  const { errors, contents } = parseYaml(text, lineCounter);
   const [error] = errors;
   const isEmpty = contents === null || (isScalar(contents) && contents.value === null);
   if (error === undefined && (isEmpty || isMap(contents))) return;
+  const { line, col } = lineCounter.linePos(error?.pos[0] ?? 0);
   const why =
-    error === undefined ? 'its YAML is not a mapping' : `it is not YAML: ${error.message.split(':\n')[0]}`;
+    error === undefined
+      ? 'its YAML is not a mapping'
+      : `it is not YAML: ${error.message.slice(0, 200)} at line ${line}, column ${col}`;
   throw new FalconError('USAGE', `cloud-init would ignore --user-data ${path}: ${why}`);
+}
+
+/** The parser needs about 1 KiB for each token, and the lexer keeps nothing. Comments and white space do not count. */
+function hasTooManyTokens(text: string): boolean {
+  let tokens = 0;
+  for (const token of new Lexer().lex(text)) if (/^[^\s#\p{Cc}]/u.test(token)) tokens++;
+  return tokens > bounds.yamlTokensMax;
+}
+
+/** As cloud-init reads it: YAML 1.1, in which the last of two equal keys counts. Aliases are not expanded. */
+function parseYaml(text: string, lineCounter: LineCounter): Document {
+  // The parser continues after an error, and would keep a stack trace for each.
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  try {
+    return parseDocument(text, {
+      version: '1.1',
+      uniqueKeys: false,
+      lineCounter,
+      // An excerpt for each error would take quadratic time, and so would comparing the keys of an ordered map.
+      prettyErrors: false,
+      customTags: (tags) => tags.filter((tag) => typeof tag === 'string' || !tag.tag.endsWith(':omap')),
+      resolveKnownTags: false,
+    });
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
+  }
 }
 
 function unpack(gzip: Buffer, path: string): Buffer {
   try {
-    return gunzipSync(gzip, { maxOutputLength: unpackedMaxBytes });
+    return gunzipSync(gzip, { maxOutputLength: bounds.importDocumentMaxBytes });
   } catch (error) {
+    if (errnoOf(error) === 'ERR_BUFFER_TOO_LARGE')
+      throw new FalconError(
+        'USAGE',
+        `--user-data ${path} unpacks to more than ${bounds.importDocumentMaxBytes} bytes`,
+      );
     throw new FalconError('USAGE', `--user-data ${path} cannot be unpacked: ${messageOf(error)}`);
   }
 }

@@ -43,7 +43,6 @@ export async function checkImage(file: DiskFile, context: ImportContext): Promis
   const { image, info } = chain[0]!;
   const { bytes, snapshots } = info;
   if (bytes === 0) refuse(`${image.label} holds a disk of 0 bytes`);
-  if (bytes > bounds.importDiskMaxBytes) refuse(`${image.label} is larger than the largest disk`);
   if (snapshots > 0) context.differences.dropped(`the internal snapshots of ${image.label}`);
   const head = { offset: 0, bytes: Math.min(bytes, layoutBytes) };
   const layout = readLayout(await readExtent(image, head, context.scratch.folder(), context.progress));
@@ -84,6 +83,7 @@ async function readChain(top: PlainImage, { progress }: ImportContext): Promise<
     if (chain.length > bounds.importBackingFilesMax)
       refuse(`${top.label} has more than ${bounds.importBackingFilesMax} backing files`);
     const info = await imageInfo(image, progress);
+    if (info.bytes > bounds.importDiskMaxBytes) refuse(`${image.label} is larger than the largest disk`);
     const foreign = namedFiles(image, info).find((path) => !supplied.has(realPath(path)));
     if (foreign !== undefined) {
       const role = foreign === info.backing?.path ? 'has the backing file' : 'keeps its data in';

@@ -57,7 +57,7 @@ export async function readOvf(descriptor: NamedFile, context: ImportContext): Pr
   const cdroms = ofKind('cdrom').map((item, index) => ({
     name: `cdrom${index}`,
     bus: 'sata',
-    path: files.get(/\/file\/(.+)$/.exec(field(item, 'HostResource'))?.[1] ?? '')?.path ?? null,
+    path: files.get(/\/file\/(.+)$/s.exec(field(item, 'HostResource'))?.[1] ?? '')?.path ?? null,
   }));
   const [[cpu], [memory]] = [ofKind('cpu'), ofKind('memory')];
   return {
@@ -139,7 +139,10 @@ function readPlatform(system: XmlElement, differences: Differences): Pick<Source
 
 /** By id. */
 function referencedFiles(envelope: XmlElement, ovfPackage: OvfPackage): Map<string, NamedFile> {
-  const entries = (envelope.child('References')?.children('File') ?? []).map((element) => {
+  const references = envelope.child('References')?.children('File') ?? [];
+  if (references.length > bounds.importMembersMax)
+    refuse(`the OVF descriptor lists ${references.length} files`);
+  const entries = references.map((element) => {
     const reference = element.attribute('href') ?? '';
     if (element.attribute('chunkSize') !== null)
       refuse(`${reference} is split into chunks; join them with cat and import the result`);
@@ -184,7 +187,7 @@ function diskFile(
   { scratch }: ImportContext,
 ): DiskFile {
   const resource = field(item, 'HostResource');
-  const [, kind, id] = /\/(disk|file)\/(.+)$/.exec(resource) ?? [];
+  const [, kind, id] = /\/(disk|file)\/(.+)$/s.exec(resource) ?? [];
   const disk = envelope
     .child('DiskSection')
     ?.children('Disk')

@@ -1,4 +1,5 @@
 /** The configuration of a Proxmox VE VM, as its file or `qm config` has it. Like XmlElement, it remembers what has been read. */
+import { bounds } from '../lib/bounds.js';
 import { refuse } from './refusal.js';
 
 /** A value like `local:vm-100-disk-0,ssd=1`. */
@@ -56,10 +57,12 @@ export class ProxmoxConfig {
       const section = /^\[(.+)\]$/.exec(line)?.[1];
       if (section !== undefined) this.sections.push(section);
       if (this.sections.length > 0 || line === '' || line.startsWith('#')) continue;
-      const [, key, value = ''] = /^([a-z][\w-]*):\s*(.*)$/.exec(line) ?? [];
+      const [, key, value = ''] = /^([a-z][\w-]{0,63}):\s*(.*)$/.exec(line) ?? [];
       if (key === undefined)
         refuse(`${label} is no configuration of Proxmox VE: line ${index + 1} is not like "key: value"`);
       this.lines.set(key, value);
+      if (this.lines.size > bounds.proxmoxKeysMax)
+        refuse(`${label} has more than ${bounds.proxmoxKeysMax} settings`);
     }
   }
 

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 
 import { z } from 'zod';
 
+import { bounds } from '../lib/bounds.js';
 import type { ImageFormat } from '../lib/file-kinds.js';
 import { forceFile } from '../lib/forced-file.js';
 import { says } from '../lib/processes.js';
@@ -66,7 +67,12 @@ const undamaged = [0, 3, 63];
 export async function imageInfo(image: ImageFile, progress: Progress): Promise<ImageInfo> {
   const args = ['info', '--output=json', nameOf(image)];
   const result = await runTool(
-    { program: 'qemu-img', args, status: () => `reading ${image.label}` },
+    {
+      program: 'qemu-img',
+      args,
+      memoryBytes: bounds.imageInfoMemoryBytes,
+      status: () => `reading ${image.label}`,
+    },
     progress,
   );
   if (result.code !== 0) refuse(`${image.label} cannot be read as ${image.format}: ${reasonOf(result)}`);

@@ -20,9 +20,14 @@ const packages = {
   genisoimage: 'genisoimage',
 } as const;
 
+/** Of prlimit, if the program is missing. */
+const notFoundExit = 127;
+
 export interface ToolCall {
   readonly program: keyof typeof packages;
   readonly args: readonly string[];
+  /** It cannot allocate more. Absent: no limit. */
+  readonly memoryBytes?: number;
   /** Shown while the program runs; asked for again each time. */
   readonly status: () => StepStatus;
 }
@@ -36,13 +41,15 @@ export interface ToolResult {
 
 /** Passes its output to `consume`. If that throws, the program is killed. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
 export async function streamTool(
-  { program, args, status }: ToolCall,
+  { program, args, memoryBytes, status }: ToolCall,
   progress: Progress,
   consume: (chunk: Buffer) => void,
 ): Promise<ToolResult> {
   progress.interrupt.check();
   const env = { PATH: process.env['PATH'], LC_ALL: 'C.UTF-8' };
-  const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], env });
+  const limit = memoryBytes === undefined ? [] : ['prlimit', `--data=${memoryBytes}`, '--core=0'];
+  const [command, ...words] = [...limit, program, ...args];
+  const child = spawn(command!, words, { stdio: ['ignore', 'pipe', 'pipe'], env });
   const errors = keepTail(child.stderr);
   const ended = new Promise<number | null | Error>((resolve) => {
     child.once('error', resolve);
@@ -56,7 +63,8 @@ export async function streamTool(
     for await (const chunk of child.stdout) consume(chunk as Buffer);
     const code = await ended;
     progress.interrupt.check();
-    if (errnoOf(code) === 'ENOENT') refuse(`${program} is missing: install the package ${packages[program]}`);
+    if (errnoOf(code) === 'ENOENT' || code === notFoundExit)
+      refuse(`${program} is missing: install the package ${packages[program]}`);
     if (code instanceof Error) refuse(`${program}: ${messageOf(code)}`, code);
     const [first = ''] = errors().trim().split('\n');
     return { code, complaint: first.trim() || `${program} ended with ${code ?? child.signalCode}` };

@@ -48,7 +48,7 @@ export async function decompress(
   const path = join(folder, 'content');
   // zstd skips a symbolic link, and with --force all of them would pass damaged input through.
   const args = ['--decompress', '--stdout', ...(decoderOptions[format] ?? []), realpathSync(file.path)];
-  await save({ program: format, args }, { path, label: file.label }, progress);
+  await save({ program: format, args }, { path, label: file.label }, null, progress);
   return { path, label: file.label };
 }
 
@@ -79,20 +79,24 @@ export async function extract(
             selector,
           ]
         : ['-p', '-P', '', zipPattern(archive.path), selector];
-    const saved = await save({ program: format === 'tar' ? 'tar' : 'unzip', args }, file, progress);
+    const saved = await save(archiveTool(format, args), file, bytes, progress);
     if (saved !== bytes) refuse(`${file.label} is damaged: it has ${saved} of ${bytes} bytes`);
     files.push(file);
   }
   return files;
 }
 
+function archiveTool(format: ArchiveFormat, args: readonly string[]): Omit<ToolCall, 'status'> {
+  return { program: format === 'tar' ? 'tar' : 'unzip', args, memoryBytes: bounds.tarMemoryBytes };
+}
+
 async function listMembers(archive: NamedFile, format: ArchiveFormat, progress: Progress): Promise<Member[]> {
-  const call: Omit<ToolCall, 'status'> =
+  const args =
     format === 'tar'
-      ? { program: 'tar', args: ['--list', '--verbose', '--numeric-owner', '--file', archive.path] }
-      : { program: 'unzip', args: ['-Z', '-T', zipPattern(archive.path)] };
+      ? ['--list', '--verbose', '--numeric-owner', '--file', archive.path]
+      : ['-Z', '-T', zipPattern(archive.path)];
   const { code, complaint, output } = await runTool(
-    { ...call, status: () => `reading ${archive.label}` },
+    { ...archiveTool(format, args), status: () => `reading ${archive.label}` },
     progress,
   );
   if (code !== 0) refuse(`${archive.label} is damaged or incomplete: ${complaint}`);
@@ -105,6 +109,8 @@ async function listMembers(archive: NamedFile, format: ArchiveFormat, progress: 
     refuse(
       `${archive.label} holds more than ${bounds.importMembersMax} files, so it is not a packed disk image`,
     );
+  if (members.reduce((sum, { bytes }) => sum + bytes, 0) > bounds.importDiskMaxBytes)
+    refuse(`${archive.label} unpacks to more than the largest disk`);
   const seen = new Set<string>();
   for (const { name } of members) {
     if (name.split(/[/\\]/).includes('..')) refuse(`${archive.label} holds a path that leaves it: ${name}`);
@@ -133,13 +139,20 @@ function zipPattern(path: string): string {
   return path.replaceAll(/[[*?]/g, '[$&]');
 }
 
-/** Stores a tool's output as a sparse file, and returns its size. */
-async function save(call: Omit<ToolCall, 'status'>, target: NamedFile, progress: Progress): Promise<number> {
+/** Stores a tool's output as a sparse file, and returns its size. `listedBytes`: its size by the archive's index, if any. */
+async function save(
+  call: Omit<ToolCall, 'status'>,
+  target: NamedFile,
+  listedBytes: number | null,
+  progress: Progress,
+): Promise<number> {
   let [size, unchecked] = [0, spaceCheckBytes];
   const status = (): string => `unpacking ${target.label}: ${formatBytes(size)}`;
   const file = writing(target, () => openSync(target.path, 'wx', 0o600));
   const consume = (chunk: Buffer): void => {
     if (size > bounds.importDiskMaxBytes) refuse(`${target.label} is larger than the largest disk`);
+    if (listedBytes !== null && size + chunk.length > listedBytes)
+      refuse(`${target.label} is damaged: it has more than the ${listedBytes} bytes that are listed`);
     for (let at = 0; at < chunk.length; at += blockBytes) {
       const block = chunk.subarray(at, at + blockBytes);
       if (block.equals(zeros.subarray(0, block.length))) continue;

@@ -2,11 +2,11 @@
  * An XML tree that remembers what has been read. A reader takes what it understands, and `unread` returns the rest.
  * So a setting that nobody thought of is reported instead of lost.
  */
-import { DOMParser } from '@xmldom/xmldom';
 import type { Element } from '@xmldom/xmldom';
 
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
+import { parseBoundedXml, XmlLimitError } from '../lib/xml-parser.js';
 import { decodeText, readSmallFile } from './document.js';
 import { refuse } from './refusal.js';
 import type { NamedFile } from './unpack.js';
@@ -25,10 +25,7 @@ export class XmlElement {
   private readonly readAttributes = new Set<string>();
   private state: 'unread' | 'opened' | 'done' = 'unread';
 
-  /** Errors: IMAGE_UNUSABLE. `label`: of the document. */
-  constructor(element: Element, label: string, depth = 1) {
-    if (depth > bounds.importXmlMaxDepth)
-      refuse(`${label} cannot be read as XML: it has more than ${bounds.importXmlMaxDepth} nested levels`);
+  constructor(element: Element) {
     this.tag = element.tagName;
     this.name = localName(this.tag);
     const attributes = [...element.attributes].filter(({ name }) => !/^xmlns(:|$)/.test(name));
@@ -36,7 +33,7 @@ export class XmlElement {
     const content = [...element.childNodes];
     this.elements = content
       .filter((node): node is Element => node.nodeType === node.ELEMENT_NODE)
-      .map((child) => new XmlElement(child, label, depth + 1));
+      .map((child) => new XmlElement(child));
     const texts = content.filter(
       (node) => node.nodeType === node.TEXT_NODE || node.nodeType === node.CDATA_SECTION_NODE,
     );
@@ -123,7 +120,7 @@ export function parseXml(document: string, label: string): XmlElement {
   // A parser may take quadratic time in the number of a tag's attributes.
   if (text.split('<').some(isOverlongTag))
     refuse(`${label} has a tag of more than ${bounds.importXmlTagMaxChars} characters`);
-  return new XmlElement(rootOf(text, label), label);
+  return new XmlElement(rootOf(text, label));
 }
 
 /** Errors: IMAGE_UNUSABLE. */
@@ -151,8 +148,9 @@ function rootOf(text: string, label: string): Element {
     throw new Error(complaint);
   };
   try {
-    return new DOMParser({ onError, xmlns }).parseFromString(text, 'text/xml').documentElement!;
+    return parseBoundedXml(text, bounds.importXmlMaxDepth, { onError, xmlns }).documentElement!;
   } catch (error) {
+    if (error instanceof XmlLimitError) refuse(`${label} cannot be read as XML: ${error.message}`);
     refuse(`${label} is not valid XML: ${complaint ?? messageOf(error)}`, error);
   }
 }

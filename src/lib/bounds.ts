@@ -176,6 +176,14 @@ export const defaultBounds = {
   importDocumentMaxBytes: 1024 * 1024,
   importXmlMaxDepth: 32,
   importXmlTagMaxChars: 8192,
+  /** libvirt's own parser allows so many levels. */
+  domainXmlMaxDepth: 256,
+  xmlElementsMax: 32_768,
+  yamlTokensMax: 262_144,
+  proxmoxKeysMax: 1024,
+  /** tar and `qemu-img info` allocate whatever a header announces. */
+  tarMemoryBytes: 256 * 1024 * 1024,
+  imageInfoMemoryBytes: 1024 * 1024 * 1024,
   /** Archives and compressed files inside each other: a compressed disk in an OVA in a zip file takes three. */
   importLayersMax: 4,
   importMembersMax: 256,
@@ -252,6 +260,8 @@ export const defaultBounds = {
   backupManifestsCached: 16_384,
   /** A point's record of checksums is void if it is larger. */
   backupChecksMaxBytes: 4 * 1024 * 1024,
+  /** A larger history of a point's disks counts as damaged, so the next backup is a full one. */
+  backupHistoryMaxBytes: 128 * 1024 * 1024,
   /** The rate limit makes up for a pause of at most this length. */
   backupBurstMs: 250,
   /** A salvage prints so many doubtful ranges of a disk. Its report has all. */

@@ -1,12 +1,14 @@
 /** Edits a domain's XML. Whatever is not edited stays as libvirt wrote it. */
 import { dirname } from 'node:path';
 
-import { DOMParser, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
+import { onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 import type { Document, Element } from '@xmldom/xmldom';
 
+import { bounds } from '../../lib/bounds.js';
 import { parsePort, portText, vlansIn } from '../../lib/bridge-port.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
+import { parseBoundedXml } from '../../lib/xml-parser.js';
 
 export type { Element };
 
@@ -84,7 +86,7 @@ export class DomainXml {
   /** Errors: LIBVIRT_FAILED. */
   constructor(text = '<domain/>') {
     try {
-      this.document = new DOMParser({ onError: onErrorStopParsing }).parseFromString(text, 'text/xml');
+      this.document = parseBoundedXml(text, bounds.domainXmlMaxDepth, { onError: onErrorStopParsing });
     } catch (error) {
       throw new FalconError('LIBVIRT_FAILED', `the domain's XML is invalid: ${messageOf(error)}`);
     }

@@ -146,6 +146,7 @@ export class Qcow2Layer {
 
 function isSupported(header: Buffer): boolean {
   const clusterBits = header.readUInt32BE(field.clusterBits);
+  const bytes = Number(header.readBigUInt64BE(field.size));
   return (
     header.readUInt32BE(field.magic) === qcow2.magic &&
     header.readUInt32BE(field.version) === qcow2.version &&
@@ -153,7 +154,8 @@ function isSupported(header: Buffer): boolean {
     (header.readBigUInt64BE(field.incompatibleFeatures) & ~qcow2.compressionFeature) === 0n &&
     header.readUInt32BE(field.l1Entries) * qcow2.entryBytes <= limits.l1Bytes &&
     clusterBits >= limits.clusterBitsMin &&
-    clusterBits <= limits.clusterBitsMax
+    clusterBits <= limits.clusterBitsMax &&
+    tableCount({ bytes, clusterBytes: 2 ** clusterBits }) * qcow2.entryBytes <= limits.l1Bytes
   );
 }
 

@@ -72,7 +72,8 @@ function findOwner(directory: string): Owner | null {
 function readIdentity(directory: string): Identity | null {
   const path = join(directory, repositoryFile);
   try {
-    if (!statSync(path).isFile()) return null;
+    const status = statSync(path);
+    if (!status.isFile() || status.size > bounds.configMaxBytes) return null;
     const identity = identitySchema.parse(JSON.parse(readFileSync(path, 'utf8')));
     return identity.sha256 === undefined || identity.sha256 === digestOf(identity) ? identity : null;
   } catch {

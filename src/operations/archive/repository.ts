@@ -286,7 +286,10 @@ class LocalRepository implements OpenRepository {
 
 /** null: its chain is long enough. Throws why no point can build on it. */
 function baseOf(catalog: Catalog, { name, file, at, problem, manifest, disks }: Point): Base | null {
-  const read = (path: string): string | null => byName(path) && readFileSync(path, 'utf8');
+  const read = (path: string): string | null =>
+    byName(path) !== null && lstatSync(path).size <= bounds.backupHistoryMaxBytes
+      ? readFileSync(path, 'utf8')
+      : null;
   const later = catalog.listed.find(
     (point) => point.manifest === null && !point.foreign && point.at > at && point.at <= Date.now(),
   );

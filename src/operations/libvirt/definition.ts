@@ -1,5 +1,5 @@
 /** The libvirt domain that a VM becomes, on the files of one replica. */
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
 import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
@@ -19,6 +19,7 @@ import { cardsOf } from '../../api/config/vm-config.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
+import { bounds } from '../../lib/bounds.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { isTpm } from '../../lib/disks.js';
 import { devicesOf, hostMtuOf } from '../../lib/domain.js';
@@ -65,7 +66,11 @@ interface Replica {
 /** What `falcon protect` has stored, or another host claims that it has; null: the VM did not come from libvirt that way. */
 export function storedDefinition({ directory, config }: ClusterPlace): string | null {
   const digest = qemuVmOf(config).domain?.definition;
-  return digest === undefined ? null : readFileSync(join(mediaDirectory(directory), digest), 'utf8');
+  if (digest === undefined) return null;
+  const path = join(mediaDirectory(directory), digest);
+  if (statSync(path).size > bounds.importDocumentMaxBytes)
+    throw new FalconError('MIGRATION_REFUSED', `${path} is too large for the definition of a domain`);
+  return readFileSync(path, 'utf8');
 }
 
 /** `place`: as the node's replica has it. `stored`: from storedDefinition. Errors: MIGRATION_REFUSED. */
