@@ -60,6 +60,11 @@ export const defaultBounds = {
   bootstrapHandshakeMs: 3_000,
   /** Connections that have not said a right hello yet. */
   bootstrapConnectionsMax: 64,
+  /** Handshakes without evidence of membership: from one address, and from all that are not a member's together. */
+  handshakesOfAddress: { perSecond: 20, burst: 64, waitMaxMs: 1_000 },
+  handshakesOfStrangers: { perSecond: 40, burst: 128, waitMaxMs: 1_000 },
+  handshakeAddressesKept: 1024,
+  handshakeEvidenceKept: 4096,
   bootstrapHelloMaxBytes: 16 * 1024,
   descriptorMaxBytes: 4 * 1024,
   bootstrapKeepAliveMs: 1_000,

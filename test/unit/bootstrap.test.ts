@@ -1,14 +1,17 @@
 /** The bootstrap: who may join, who is refused, and that strangers cost no more than the bounds say. */
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { connect as tlsConnect } from 'node:tls';
+import type { ConnectionOptions, TLSSocket } from 'node:tls';
 
 import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
 import { Bootstrap, bootstrapIdentity } from '../../src/adapters/control/bootstrap.js';
 import { either, encodeHello } from '../../src/adapters/control/hello.js';
+import { dialTls } from '../../src/adapters/control/tls.js';
 import { formats, rangeText, spokenByAll, spokenFrom } from '../../src/lib/formats.js';
 import type { Range } from '../../src/lib/formats.js';
 import type { Hello, Terms } from '../../src/adapters/control/hello.js';
@@ -45,6 +48,7 @@ interface Changes {
   readonly known?: ReadonlyMap<number, number>;
   readonly names?: readonly string[];
   readonly onUrgent?: (peer: number, message: Uint8Array) => void;
+  readonly takeStream?: (fd: number, head: Uint8Array) => void;
 }
 
 const secret = randomBytes(bounds.secretBytes);
@@ -88,6 +92,7 @@ async function startNode(
     cluster: changes.cluster ?? 'test-00000001',
     secret: changes.secret ?? secret,
     ...(changes.onUrgent && { onUrgent: changes.onUrgent }),
+    ...(changes.takeStream && { takeStream: changes.takeStream }),
     self: members[self]!,
     members,
     fabric: changes.fabric ?? 'shm',
@@ -112,7 +117,7 @@ async function startNode(
 }
 
 /** A TLS connection of one that has the secret; it says what it likes. */
-function insider(port: number): Promise<Socket> {
+function insider(port: number, options: ConnectionOptions = {}): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     const socket = tlsConnect({
       host: '127.0.0.1',
@@ -122,6 +127,7 @@ function insider(port: number): Promise<Socket> {
       ciphers: 'ECDHE-PSK-CHACHA20-POLY1305',
       checkServerIdentity: () => undefined,
       pskCallback: () => ({ psk: Buffer.from(secret), identity: bootstrapIdentity('test-00000001', secret) }),
+      ...options,
     });
     socket.once('secureConnect', () => resolve(socket));
     socket.once('error', reject);
@@ -479,6 +485,102 @@ t.test('garbage, silence and floods are bounded, and members still meet', async 
   const peer = await startNode(t, 1, ports);
   t.ok(await waitUntil(() => peer.up.length > 0 && node.up.length > 0, soon));
   t.equal(peer.up.at(-1)?.peer, 0);
+});
+
+/** Sends `head` from each address in turn. Resolves with the number of connections that got an answer. */
+async function answersTo(port: number, head: Uint8Array, addresses: readonly string[]): Promise<number> {
+  let answers = 0;
+  for (const localAddress of addresses) {
+    const socket = connect({ host: '127.0.0.1', port, localAddress });
+    socket.once('data', () => {
+      answers++;
+      socket.destroy();
+    });
+    socket.write(head);
+    await ended(socket);
+  }
+  return answers;
+}
+
+/** The first bytes that `dial` sends to a port. */
+async function firstBytes(dial: (port: number) => Socket): Promise<Buffer> {
+  const server = createServer();
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const client = dial((server.address() as AddressInfo).port).on('error', () => undefined);
+  const [socket] = (await once(server, 'connection')) as [Socket];
+  const [head] = (await once(socket, 'data')) as [Buffer];
+  for (const one of [client, socket]) one.destroy();
+  server.close();
+  return head;
+}
+
+const times = (count: number, address: string): string[] => Array<string>(count).fill(address);
+const dialWith = (key: Uint8Array) => (port: number) =>
+  dialTls({ from: null, to: '127.0.0.1', port }, key, 'x');
+
+t.test("strangers' handshakes are limited in rate, and members' are not", async (t) => {
+  const [foreign, recorded] = [
+    await firstBytes(dialWith(randomBytes(32))),
+    await firstBytes(dialWith(secret)),
+  ];
+  const clock = new MockClock(t);
+  const ports = await freePorts(2);
+  const streams: Uint8Array[] = [];
+  const node = await startNode(t, 0, ports, { takeStream: (_fd, head) => streams.push(head) });
+  const { handshakesOfAddress: each, handshakesOfStrangers: all } = bounds;
+  // A budget may be overdrawn by one.
+  t.equal(await answersTo(node.port, foreign, times(each.burst + 20, '127.0.0.2')), each.burst + 1);
+  const many = Array.from({ length: all.burst }, (_, index) => `127.0.1.${index + 1}`);
+  t.equal(await answersTo(node.port, foreign, many), all.burst - each.burst, 'many addresses share a budget');
+  t.equal(await answersTo(node.port, recorded, times(5, '127.0.0.2')), 1, "a member's tag counts once");
+  const older = await insider(node.port);
+  t.ok(older.writable, "an earlier release at a member's address has its own budget");
+  older.destroy();
+  t.equal(await answersTo(node.port, foreign, times(each.burst + 20, '127.0.0.1')), each.burst);
+
+  const peer = await startNode(t, 1, ports);
+  t.ok(await clock.until(() => node.up.length === 1 && peer.up.length === 1), 'members meet without a retry');
+  const fabricHello = (connection: string): Buffer =>
+    Buffer.concat([
+      Buffer.from('FLONHL01'),
+      Buffer.alloc(8),
+      Buffer.from(connection, 'hex'),
+      Buffer.alloc(48),
+    ]);
+  await answersTo(node.port, fabricHello('00'.repeat(8)), ['127.0.0.1', '127.0.0.2']);
+  t.equal(streams.length, 0, "no stranger's stream reaches the fabric");
+  await answersTo(node.port, fabricHello(node.up[0]!.connection), times(3, '127.0.0.1'));
+  t.equal(streams.length, 1, "the member's does, and no replay of it");
+
+  clock.advance(1000);
+  t.equal(await answersTo(node.port, foreign, times(each.burst, '127.0.0.2')), each.perSecond);
+});
+
+t.test('silent strangers do not evict a member during its handshake', async (t) => {
+  const head = await firstBytes(dialWith(secret));
+  const clock = new MockClock(t);
+  const node = await startNode(t, 0, await freePorts(2));
+  const member = connect(node.port, '127.0.0.1');
+  member.write(head);
+  await once(member, 'data');
+  const silent = times(2 * bounds.bootstrapConnectionsMax, '127.0.0.1').map((host) =>
+    connect(node.port, host),
+  );
+  for (const socket of silent) void ended(socket);
+  t.ok(
+    await clock.until(() => silent.filter(({ closed }) => closed).length > bounds.bootstrapConnectionsMax),
+  );
+  t.notOk(member.readableEnded || member.destroyed);
+  for (const socket of [member, ...silent]) socket.destroy();
+});
+
+t.test('a TLS session of a replaced secret is not resumed', async (t) => {
+  const node = await startNode(t, 0, await freePorts(2));
+  const first = await insider(node.port);
+  const session = first.getSession();
+  first.destroy();
+  node.bootstrap.setSecrets(randomBytes(bounds.secretBytes), []);
+  await t.rejects(insider(node.port, { session }));
 });
 
 t.test('who drips a hello is sent away in time', async (t) => {

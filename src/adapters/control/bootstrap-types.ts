@@ -128,7 +128,7 @@ export interface Refusals {
   readonly secret: number;
   readonly version: number;
   readonly other: number;
-  /** Left before they had said a hello: by themselves, out of time, or to make room for newer ones. */
+  /** Left before they had said a hello: by themselves, out of time, over the rate limit, or to make room for newer ones. */
   readonly unfinished: number;
 }
 

@@ -28,9 +28,10 @@ import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals 
 import { framed, FrameReader } from './frames.js';
 import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';
 import type { ForeignHello, Hello, Terms } from './hello.js';
-import { MemberPort } from './member-port.js';
+import { connectionIn, MemberPort } from './member-port.js';
 import { Routes } from './routes.js';
-import { bootstrapIdentity, dialTls, isTlsError, probeSuffix, tlsOptions } from './tls.js';
+import { Strangers } from './strangers.js';
+import { bootstrapIdentity, dialTls, isTlsError, memberTagIn, probeSuffix, tlsOptions } from './tls.js';
 import type { Destination } from './tls.js';
 
 export { bootstrapIdentity, noRefusals };
@@ -45,12 +46,6 @@ interface Redial {
   metAt: number | null;
   /** Dials since the last hello. */
   tries: number;
-}
-
-interface Stranger {
-  readonly socket: Socket;
-  /** Counted as something else than unfinished. */
-  refused: boolean;
 }
 
 const noConnection = new Uint8Array();
@@ -70,8 +65,10 @@ export class Bootstrap {
   private readonly open = new Set<Socket>();
   /** By member: the newest version of the protocol that it knows. */
   private readonly speaks = new Map<number, number>();
-  /** Connections that came in and have not said a right hello, by peerName, oldest first. */
-  private readonly strangers = new Map<string, Stranger>();
+  private readonly strangers = new Strangers({
+    isMemberAddress: (address) => this.isMemberAddress(address),
+    unfinished: () => this.refused.unfinished++,
+  });
   /** By index; as the configuration has them, or newer. */
   private readonly members: Map<number, BootstrapMember>;
   /** The first is the one to dial with. */
@@ -98,10 +95,17 @@ export class Bootstrap {
       },
     });
     this.port = new MemberPort(options.self.port, {
-      accepted: (socket) => this.admit(socket),
-      forTls: (socket) => this.tls.emit('connection', socket),
+      accepted: (socket) => {
+        this.track(socket);
+        this.strangers.add(socket);
+      },
+      forTls: (socket, head) => {
+        if (this.strangers.mayHandshake(socket, memberTagIn(head, this.secrets)))
+          this.tls.emit('connection', socket);
+      },
       forFabric: (socket, fd, head) => {
-        this.strangers.delete(peerName(socket));
+        if (!this.strangers.mayHandshake(socket, this.fabricEvidence(head))) return;
+        this.strangers.remove(socket);
         options.takeStream?.(fd, head);
       },
     });
@@ -114,14 +118,13 @@ export class Bootstrap {
     });
     this.tls.on('secureConnection', (socket) => {
       if (!probes.has(socket)) return this.greet(socket, null, null);
-      this.strangers.delete(peerName(socket));
+      this.strangers.remove(socket);
       this.routes.responder.take(socket);
     });
     this.tls.on('tlsClientError', (error, socket) => {
       // Whoever just left is counted when its connection closes.
       if (!isTlsError(error)) return;
-      const stranger = this.strangers.get(peerName(socket));
-      if (stranger !== undefined) stranger.refused = true;
+      this.strangers.markRefused(socket);
       this.refuse('SECRET_WRONG', `${messageOf(error)} (from ${socket.remoteAddress ?? 'nowhere'})`);
     });
   }
@@ -208,32 +211,15 @@ export class Bootstrap {
     await this.port.close();
   }
 
-  /**
-   * A stranger may not keep a member out: one that has not said a right hello in time is sent away, and when too
-   * many wait at once, the one that has waited longest.
-   */
-  private admit(socket: Socket): void {
-    this.track(socket);
-    const name = peerName(socket);
-    const stranger = { socket, refused: false };
-    this.strangers.set(name, stranger);
-    const deadline = setTimeout(() => {
-      if (this.strangers.get(name) === stranger) socket.destroy();
-    }, bounds.bootstrapHandshakeMs);
-    socket.once('close', () => {
-      clearTimeout(deadline);
-      if (this.strangers.get(name) !== stranger) return;
-      this.strangers.delete(name);
-      if (!stranger.refused) this.refused.unfinished++;
-    });
-    if (this.strangers.size <= bounds.bootstrapConnectionsMax) return;
-    // Several may come before the first of them has closed: out of the book at once.
-    for (const [oldest, longest] of this.strangers) {
-      this.strangers.delete(oldest);
-      longest.socket.destroy();
-      if (!longest.refused) this.refused.unfinished++;
-      return;
-    }
+  private isMemberAddress(address: string): boolean {
+    return [...this.members.values()].some((member) => addressesOf(member).includes(address));
+  }
+
+  /** The number of a fabric connection is derived from both hellos, so only its two members know it before it is used. */
+  private fabricEvidence(head: Uint8Array): string | null {
+    const connection = connectionIn(head);
+    const isStanding = [...this.standing.values()].some((one) => sameBytes(one, connection));
+    return isStanding ? Buffer.from(connection).toString('hex') : null;
   }
 
   private track(socket: Socket): void {
@@ -530,7 +516,7 @@ export class Bootstrap {
   }
 
   private letIn(socket: TLSSocket, hello: Hello, dialled: boolean): void {
-    this.strangers.delete(peerName(socket));
+    this.strangers.remove(socket);
     this.refusals.delete(hello.node);
     if (dialled) Object.assign(this.redialOf(hello.node), { metAt: performance.now(), tries: 0 });
     const before = this.links.get(hello.node);
@@ -553,8 +539,7 @@ export class Bootstrap {
 
   /** `member`: whom it is about; null: nobody knows. */
   private drop(socket: TLSSocket, member: number | null, code: RefusalCode, text: string): void {
-    const stranger = this.strangers.get(peerName(socket));
-    if (stranger !== undefined) stranger.refused = true;
+    this.strangers.markRefused(socket);
     if (member !== null) this.noteRefusal(member, code, text);
     this.refuse(code, `${text} (from ${socket.remoteAddress ?? 'nowhere'})`);
     hangUp(socket);
@@ -583,11 +568,6 @@ function hangUp(socket: TLSSocket): void {
   const deadline = setTimeout(() => socket.destroy(), bounds.bootstrapHandshakeMs);
   socket.once('close', () => clearTimeout(deadline));
   socket.destroySoon();
-}
-
-/** The same for a connection and for the TLS on it. */
-function peerName(socket: Socket): string {
-  return `${socket.remoteAddress}:${socket.remotePort}`;
 }
 
 /** The connection of the fabric, by both hellos: the same on both sides, and never the same again. */

@@ -9,11 +9,16 @@ import { withPort } from '../../paths/pairs.js';
 /** kTcpHelloMagic of native/fabric/tcp_wire.h. No TLS record begins like it. */
 const fabricMagic = Buffer.from('FLONHL01');
 
+/** TcpHello::connection of the same file. It is shorter if `head` is. */
+export function connectionIn(head: Uint8Array): Uint8Array {
+  return head.subarray(16, 24);
+}
+
 export interface PortUsers {
   /** Every connection, before it has sent anything. */
   accepted(socket: Socket): void;
-  /** The socket is paused, and nothing of it has been consumed. */
-  forTls(socket: Socket): void;
+  /** The socket is paused, and `head` is still to be read from it. */
+  forTls(socket: Socket, head: Buffer): void;
   /** `head` has been read from `fd`. The socket is closed when this returns. */
   forFabric(socket: Socket, fd: number, head: Uint8Array): void;
 }
@@ -85,7 +90,7 @@ function route(socket: Socket, head: Buffer, users: PortUsers): void {
   const compared = Math.min(head.length, fabricMagic.length);
   if (head.compare(fabricMagic, 0, compared, 0, compared) !== 0) {
     socket.unshift(head);
-    return users.forTls(socket);
+    return users.forTls(socket, head);
   }
   // Node.js has no public way to a socket's descriptor.
   const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;

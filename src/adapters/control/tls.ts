@@ -1,5 +1,5 @@
 /** TLS between members, keyed by the cluster's secret. */
-import { createHash } from 'node:crypto';
+import { constants, createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { connect } from 'node:net';
 import { connect as tlsConnect } from 'node:tls';
 import type { TLSSocket } from 'node:tls';
@@ -12,6 +12,8 @@ export const tlsOptions = {
   minVersion: 'TLSv1.2',
   maxVersion: 'TLSv1.2',
   ciphers: 'ECDHE-PSK-CHACHA20-POLY1305',
+  // A resumed session skips the check of the secret, which may have been replaced. A renegotiation would bypass the rate limit.
+  secureOptions: constants.SSL_OP_NO_TICKET | constants.SSL_OP_NO_RENEGOTIATION,
 } as const;
 
 /** Ends the identity of a connection that only probes a path. */
@@ -29,10 +31,34 @@ export function bootstrapIdentity(cluster: string, secret: Uint8Array): string {
   return createHash('sha256').update(cluster).update(secret).digest('hex').slice(0, 16);
 }
 
+const tagPattern = /([0-9a-f]{24})\.([0-9a-f]{24})\.invalid/;
+/** A member's ClientHello is far shorter. */
+const clientHelloMaxBytes = 1024;
+
+function codeOf(nonce: string, secret: Uint8Array): string {
+  return createHmac('sha256', secret).update(`falcon member tag ${nonce}`).digest('hex').slice(0, 24);
+}
+
+/** The server name in a member's ClientHello: a nonce and its HMAC by the secret. Earlier releases ignore it. */
+function memberTag(secret: Uint8Array): string {
+  const nonce = randomBytes(12).toString('hex');
+  return `${nonce}.${codeOf(nonce, secret)}.invalid`;
+}
+
+/** The nonce of a valid tag in the first bytes of a connection; null: they have none. */
+export function memberTagIn(head: Buffer, secrets: readonly Uint8Array[]): string | null {
+  const [, nonce, code] = tagPattern.exec(head.toString('latin1', 0, clientHelloMaxBytes)) ?? [];
+  if (nonce === undefined || code === undefined) return null;
+  const isBy = (secret: Uint8Array): boolean =>
+    timingSafeEqual(Buffer.from(code), Buffer.from(codeOf(nonce, secret)));
+  return secrets.some(isBy) ? nonce : null;
+}
+
 export function dialTls({ from, to, port }: Destination, secret: Uint8Array, identity: string): TLSSocket {
   return tlsConnect({
     ...tlsOptions,
     socket: connect({ host: to, port, noDelay: true, ...(from !== null && { localAddress: from }) }),
+    servername: memberTag(secret),
     checkServerIdentity: () => undefined,
     pskCallback: () => ({ psk: Buffer.from(secret), identity }),
   });
