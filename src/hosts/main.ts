@@ -3,8 +3,7 @@
  * `falcon-host`: the part of Falcon that works on a host for others. `falcon` on another machine runs it by ssh, and the unit
  * `falcond@CLUSTER` runs it before and after the replica.
  */
-import { execFileSync, spawn } from 'node:child_process';
-import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
 import { nodeNamed, openLastGood } from '../api/directory/cluster.js';
@@ -13,19 +12,19 @@ import type { Reply } from '../api/admin/protocol.js';
 import { dispatch } from '../api/admin/request-table.js';
 import type { HandlersOf } from '../api/admin/request-table.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
+import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { relayConsole } from './console-link.js';
 import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn, replicaHere } from './hosted.js';
 import { leaveHost, tidyUnit } from './leave.js';
 import { prepareHost } from './local-host.js';
-import { arriving, hostHandlers, makeUnpacking } from './requests.js';
-import { requestedWords, requireHarmless, requirePlainFiles, restrictHandlers } from './restricted.js';
+import { receive, receiveDisks } from './receive.js';
+import { hostHandlers } from './requests.js';
+import { requestedWords, restrictHandlers } from './restricted.js';
 import { SelftestAgent } from './selftest/agent.js';
-import { ArrivingDisks } from './storage.js';
 import { watchTaps } from './tap-watch.js';
-import { environmentFileOf } from './unit.js';
+import { environmentFileOf, environmentText } from './unit.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
@@ -83,46 +82,6 @@ async function answer(line: string, handlers: Handlers): Promise<void> {
   process.stdout.write(formatLine(reply));
 }
 
-/** Nothing that was refused or cut short is left for `accept`. Errors: those of unpack and requireHarmless. */
-async function receive(cluster: string, restricted: boolean): Promise<void> {
-  const folder = makeUnpacking(cluster);
-  try {
-    await unpack(folder);
-    if (restricted) requireHarmless(folder, cluster);
-  } catch (error) {
-    rmSync(folder, { recursive: true, force: true });
-    throw error;
-  }
-  renameSync(folder, arriving(cluster));
-  // The sender gives up what it has: here it must outlive a loss of power.
-  execFileSync('sync', ['--file-system', arriving(cluster)]);
-}
-
-/** The configuration that names their place has been received, and checked. Errors: USAGE, those of unpack and requirePlainFiles. */
-async function receiveDisks(cluster: string): Promise<void> {
-  const disks = ArrivingDisks.of(arriving(cluster));
-  if (disks === null) throw new FalconError('USAGE', `${cluster} is not arriving with a storage directory`);
-  await disks.receive(async (folder) => {
-    await unpack(folder);
-    requirePlainFiles(folder);
-  });
-}
-
-/** Files that are empty in places stay so. Errors: HOST_UNREACHABLE if not all of it comes. */
-async function unpack(folder: string): Promise<void> {
-  const child = spawn('tar', ['--extract', '--no-same-owner', '--directory', folder], {
-    stdio: ['inherit', 'ignore', 'inherit'],
-  });
-  await new Promise<void>((resolve, reject) => {
-    child.once('error', (error) =>
-      reject(new FalconError('HOST_UNREACHABLE', messageOf(error), { cause: error })),
-    );
-    child.once('close', (code) =>
-      code === 0 ? resolve() : reject(new FalconError('HOST_UNREACHABLE', `tar ended with ${code}`)),
-    );
-  });
-}
-
 /** When a host boots, its address, its bridges and its storage may come up later. */
 async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>> {
   for (const end = monotonicMs() + bounds.hostAddressWaitMs; ; await sleep(bounds.pollMs)) {
@@ -160,8 +119,7 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
   if (verb !== 'prepare') throw new FalconError('USAGE', 'see falcon-host --help');
   const place = await prepared(cluster);
   mkdirSync(dirname(environmentFileOf(cluster)), { recursive: true, mode: 0o755 });
-  const lines = [`FALCON_NODE=${place.node.name}`, `FALCON_DIR=${place.directory}`, ''];
-  writeFileSync(environmentFileOf(cluster), lines.join('\n'));
+  writeFileSync(environmentFileOf(cluster), environmentText(place.node.name, place.directory));
 }
 
 try {

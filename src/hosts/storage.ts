@@ -1,6 +1,6 @@
 /** A node's folder on the storage that `nodes[].storage` names: how it is made, filled by another machine, and removed. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs';
 
 import { freeBytes } from '../adapters/host-facts.js';
 import type { NodeConfig } from '../api/config/config.js';
@@ -8,6 +8,7 @@ import { disksFolder, loadConfig, nodePaths } from '../api/directory/cluster.js'
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { orNull } from '../lib/optional-file.js';
 import { requirePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
 
@@ -30,6 +31,8 @@ export function makeStorageFolder(place: ClusterPlace, node: NodeConfig, suffix 
   } catch (error) {
     throw new FalconError('DISK_FAILED', messageOf(error), { cause: error });
   }
+  // Earlier releases kept the sender's mode. A file system without modes must not keep the VM from starting.
+  orNull(() => (statSync(folder).mode & 0o077) !== 0 && chmodSync(folder, 0o700));
   return folder;
 }
 
@@ -57,17 +60,15 @@ export class ArrivingDisks {
     return node?.storage === undefined || !node.vm ? null : new ArrivingDisks({ directory, config }, node);
   }
 
-  /** `fill` unpacks and checks them. What it has left after an error is removed. */
-  async receive(fill: (folder: string) => Promise<void>): Promise<void> {
+  /** `fill` unpacks and checks them below `staging`, and returns their folder. What else it leaves is removed. */
+  async receive(fill: (staging: string) => Promise<string>): Promise<void> {
     this.discard();
-    const folder = makeStorageFolder(this.place, this.node, '.unpacking')!;
+    const staging = makeStorageFolder(this.place, this.node, '.unpacking')!;
     try {
-      await fill(folder);
-    } catch (error) {
-      this.discard();
-      throw error;
+      renameSync(await fill(staging), `${this.folder}.arriving`);
+    } finally {
+      rmSync(staging, { recursive: true, force: true });
     }
-    renameSync(folder, `${this.folder}.arriving`);
     execFileSync('sync', ['--file-system', `${this.folder}.arriving`]);
   }
 

@@ -18,6 +18,15 @@ export function environmentFileOf(cluster: string): string {
   return `/run/falcon/${cluster}.env`;
 }
 
+/**
+ * systemd reads this, and so do the package's preinst and prerm, which expect the directory last. Those of 0.3.0 source it.
+ * Within double quotes, systemd and the shell have the same four escapes.
+ */
+export function environmentText(node: string, directory: string): string {
+  const value = /^[\w./-]+$/.test(directory) ? directory : `"${directory.replaceAll(/["\\`$]/g, '\\$&')}"`;
+  return `FALCON_NODE=${node}\nFALCON_DIR=${value}\n`;
+}
+
 const unitFiles = ['/etc/systemd/system', '/lib/systemd/system', '/usr/lib/systemd/system'];
 const ownDropIn = '# Written by Falcon from nodes[].storage.';
 const journalLines = '200';

@@ -149,7 +149,11 @@ function link({ links }: Release): void {
   for (const { from, to, isPublic } of links) {
     // An earlier run has made it, and may have removed the first name. It fails for a file of somebody else.
     const [source, target] = [from, to].map(inodeOf);
-    if (target === null || (source !== null && source !== target)) linkSync(from, to);
+    if (target === null || (source !== null && source !== target)) {
+      // The link is outside the private folder that has protected the file, whatever its mode.
+      chmodSync(from, statSync(from).mode & 0o600);
+      linkSync(from, to);
+    }
     if (isPublic === true) chmodSync(to, 0o444);
     syncDirectory(dirname(to));
   }
