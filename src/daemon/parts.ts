@@ -11,12 +11,14 @@ import { NativePlane } from '../adapters/addon/native-plane.js';
 import { loadNative } from '../adapters/addon/native.js';
 import { HostVolumes } from '../adapters/disks/volume-probe.js';
 import { RunDelays } from '../adapters/host/run-delays.js';
+import { SpanningTree } from '../adapters/host/spanning-tree.js';
 import { TurnFiles } from '../adapters/host/turn-files.js';
 import type { EventRecord } from '../api/admin/events.js';
 import { diskPlaces } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import { idOf, membershipOf } from '../api/config/membership.js';
 import { placementOf } from '../api/config/placement-config.js';
+import { cardsOf } from '../api/config/vm-config.js';
 import { seatsOf } from '../consensus/membership.js';
 import { forces, waitedFor } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
@@ -223,6 +225,8 @@ export class Parts {
     const { store, forced } = this.log;
     const { members, names, plane, disks, volumes, logger, reporting, speaks, now, warn } = this;
     const view = (): number => this.engine.core.status.view;
+    const stp = new SpanningTree();
+    const taps = node.vm ? cardsOf(this.shaped.config.vm).map(({ tap }) => tap) : [];
     return {
       ...{
         plane,
@@ -234,6 +238,7 @@ export class Parts {
         reader: this.manager,
         clock: { now },
       },
+      blockedPort: () => Promise.resolve(stp.blockedPort(taps)),
       keepSafety: (state) => this.keepSafety(state),
       markLogFsynced: () => forced.isForced(),
       unforcedMark: {

@@ -109,6 +109,11 @@ export class ReplicatedVm {
     this.guard = this.parts.guard;
   }
 
+  /** The bridge port that STP keeps from passing the VM's frames on this host; null: there is none. */
+  get blockedPort(): string | null {
+    return this.parts.readiness.blockedPort;
+  }
+
   get isCpuShort(): boolean {
     return this.parts.readiness.cpu.isShort;
   }

@@ -173,6 +173,11 @@ export interface EnginePorts {
   readonly disks: DiskNotes | null;
   /** Absent: the volumes are not probed. */
   readonly volumes?: VolumeProbes | undefined;
+  /**
+   * Names a bridge port that STP keeps from passing the VM's frames; null: there is none. Must never reject.
+   * Absent: the ports always forward.
+   */
+  readonly blockedPort?: (() => Promise<string | null>) | undefined;
   /** Absent: no thread ever waits for a CPU. */
   readonly scheduler?: Scheduler | undefined;
   /** Absent: the host has no other VM. */

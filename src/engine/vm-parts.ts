@@ -156,7 +156,8 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
   const isResyncing = (): boolean => parts().transfer.receiving !== null;
   const checkpoints = new CheckpointTest(options.transfer.files.state, { keeper, queue, log, isResyncing });
   const primary = (): NodeId | null => consensus().primary;
-  const probed = { plane, guest, volumes, scheduler, keeper, adoption, checkpoints, log, primary, isPaused };
+  const ofHost = { volumes, scheduler, blockedPort: ports.blockedPort };
+  const probed = { ...ofHost, plane, guest, keeper, adoption, checkpoints, log, primary, isPaused };
   const readiness = new Readiness(self, options.readiness, probed);
   const host = (): Omit<HostReport, 'reaches'> => ({
     ...readiness.report,

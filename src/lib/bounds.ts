@@ -696,6 +696,13 @@ export const defaultBounds = {
   tapLookMs: 5_000,
   tapSettleMs: 200,
   tapRestoreMs: 1_000,
+  /** For a bridge port. STP blocks a new one for twice the forward delay, which is at most 30 s. */
+  forwardingWaitMs: 65_000,
+  /** The record of the guest's addresses is written and read so often, if it has changed. */
+  lanRecordMs: 500,
+  lanAddressesMax: 1_024,
+  /** Tracking entries expire so long after the VM has left. TCP keepalive, every two hours, renews those in use. */
+  staleConnectionSeconds: 3 * 3_600,
   /** Of the test whether a member's port can be reached: one connection, and the whole test. */
   portDialMs: 3_000,
   portListenMs: 30_000,

@@ -6,6 +6,7 @@ import { parsePort, rangeText, vlanBridgeOf, vlanRemedy, vlansIn, whyNoPort } fr
 import type { Bridge, BridgePort, JoinedTap } from '../../lib/bridge-port.js';
 import { asFalconError, errnoOf, FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
+import { innerPorts, SpanningTree } from './spanning-tree.js';
 
 interface Link {
   readonly ifname: string;
@@ -90,6 +91,8 @@ function attach({ tap, bridge: port, mtu, learning }: JoinedTap, kind: Bridge['k
   ip('link', 'set', tap, 'mtu', String(mtu));
   if (kind === 'openvswitch') {
     const settings = [
+      // With RSTP the port forwards at once, until it receives a BPDU.
+      'other_config:rstp-port-admin-edge=true',
       ...(vlan === null ? [] : [`tag=${vlan}`]),
       ...(trunks === undefined ? [] : [`trunks=${vlansIn(trunks).join(',')}`, 'vlan_mode=native-untagged']),
     ];
@@ -158,7 +161,7 @@ function makeVlanBridge(port: BridgePort): string {
 
 /** A port that leads out of the host: not one of a guest, a container, a probe or Proxmox VE's firewall. */
 function isNic(link: Link): boolean {
-  return link.linkinfo?.info_kind !== 'tun' && !/^(veth|fwpr|fwln|probe)/.test(link.ifname);
+  return link.linkinfo?.info_kind !== 'tun' && !innerPorts.test(link.ifname);
 }
 
 /** Of a port of a Linux bridge. */
@@ -182,6 +185,7 @@ export async function onNetwork<T>(port: string, work: (device: string) => Promi
   try {
     attach({ tap, bridge: port, mtu, learning: true }, kind);
     ip('link', 'set', `${tap}p`, 'up');
+    await new SpanningTree().awaitForwarding([tap], () => undefined);
     return await work(`${tap}p`);
   } finally {
     remove(tap);

@@ -351,6 +351,8 @@ export interface ReplicaStatus {
   readonly index: number;
   readonly pid: number;
   readonly uptimeMs: number;
+  /** A bridge port that STP keeps from passing the VM's frames, and its state. Absent: there is none. */
+  readonly blockedPort?: string;
   readonly version: string;
   /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. Older releases omit it. */
   readonly qemuVersion?: string | null;

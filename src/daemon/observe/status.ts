@@ -107,6 +107,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     index: self,
     pid: process.pid,
     uptimeMs: Math.round(performance.now() - sources.startedAt),
+    ...(engine.vm.blockedPort !== null && { blockedPort: engine.vm.blockedPort }),
     version,
     qemuVersion: guest?.qemuVersion ?? null,
     formats: { ...formats, protocol: spokenFrom(engine.protocolNeeded) },

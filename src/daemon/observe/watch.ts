@@ -66,7 +66,11 @@ export function probeService(
   if (probe === 'none' || vm.kind === 'none' || !node.vm) return;
   new ServiceProbe(job, {
     ...{ ...rest, probe, address: vm.address, port: vm.port },
-    serves: () => engine.role === 'primary' && engine.serves && !engine.vm.guest.has('starting'),
+    serves: () =>
+      engine.role === 'primary' &&
+      engine.serves &&
+      !engine.vm.guest.has('starting') &&
+      engine.vm.blockedPort === null,
     failed: (detail, answered) => inEngine(() => engine.vm.guard.probeFailed(now(), detail, answered)),
     recovered: () => inEngine(() => engine.vm.guard.recovered(now(), 'probe')),
   }).start();

@@ -38,7 +38,10 @@ export const unprobed: ReadinessOptions = {
   idleEntryMs: Infinity,
 };
 
-export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 'scheduler' | 'log'> {
+export interface ReadinessPorts extends Pick<
+  EnginePorts,
+  'guest' | 'volumes' | 'blockedPort' | 'scheduler' | 'log'
+> {
   readonly plane: Pick<DataPlane, 'probeLan'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
   readonly adoption: Pick<Adoption, 'obstacle'>;
@@ -73,6 +76,8 @@ export class Readiness {
   report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven' | 'recheckedFor'>;
   /** The members whose links are down: other members have not received from them for a while. */
   cut: readonly NodeId[] = [];
+  /** The bridge port that does not forward, as of `report`; null: all do. */
+  blockedPort: string | null = null;
   readonly cpu: CpuShortage;
   private readonly options: ReadinessOptions;
   private readonly ports: ReadinessPorts;
@@ -81,6 +86,7 @@ export class Readiness {
   private readonly logVolume: RepeatedProbe<VolumeState>;
   private readonly imageVolumes: RepeatedProbe<VolumeState>;
   private readonly checkpoint: RepeatedProbe<void>;
+  private readonly bridgePorts: RepeatedProbe<string | null>;
   /**
    * The primary's fault for which the health probes are being repeated, and since when; null: no recheck is
    * pending.
@@ -118,11 +124,17 @@ export class Readiness {
     this.logVolume = new RepeatedProbe(options.volumeProbeMs, () => volumes?.log());
     this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
     this.checkpoint = new RepeatedProbe(options.checkpointTestMs, () => ports.checkpoints.run());
+    this.bridgePorts = new RepeatedProbe(options.pingMs, () => ports.blockedPort?.());
     this.lan = new LanLink(self, options.linkSilentMs);
+  }
+
+  private get isLanDown(): boolean {
+    return this.blockedPort !== null || this.lan.isDown;
   }
 
   /** Whether the local guest is unreachable for all clients. */
   get isDisconnected(): boolean {
+    if (this.blockedPort !== null) return true;
     return this.lan.isDown && !(this.lan.mayBePeers && this.load.entries >= clientEntries);
   }
 
@@ -143,7 +155,9 @@ export class Readiness {
     const qemuMs = this.cpu.unstarvedMs('qemu', elapsedMs);
     this.beginRecheck(now, survey);
     this.qemu.tick(now, qemuMs);
-    for (const probe of [this.logVolume, this.imageVolumes, this.checkpoint]) probe.tick(now, ownMs);
+    for (const probe of [this.logVolume, this.imageVolumes, this.checkpoint, this.bridgePorts])
+      probe.tick(now, ownMs);
+    this.blockedPort = this.bridgePorts.result ?? null;
     this.watchCheckpoint(qemuMs, progress.stream.requestedAt);
     if (this.options.probesLan) this.probeLan(now, this.cpu.unstarvedMs('qemu', ownMs), progress, survey);
     this.watchLinks(ownMs, survey);
@@ -152,13 +166,14 @@ export class Readiness {
     const faults = this.faults(progress.log.fault);
     this.logChanges(faults);
 
-    const missesBeacons = this.options.probesLan ? this.lan.misses : null;
+    // Behind a blocked port this member withdraws from the LAN probe, or peers would suspect their own links.
+    const missesBeacons = this.options.probesLan && this.blockedPort === null ? this.lan.misses : null;
     this.endRecheck(progress);
     this.report = { faults, missesBeacons, lanProven: this.lan.proven, recheckedFor: this.recheckedFor };
   }
 
   private get probes(): RepeatedProbe<unknown>[] {
-    return [this.qemu, this.logVolume, this.imageVolumes, this.checkpoint];
+    return [this.qemu, this.logVolume, this.imageVolumes, this.checkpoint, this.bridgePorts];
   }
 
   /**
@@ -177,7 +192,7 @@ export class Readiness {
   private endRecheck({ lan }: PlaneProgress): void {
     const { recheck } = this;
     if (recheck === null || !this.probes.every((probe) => probe.isRepeated)) return;
-    const expectsFrame = this.probed.members !== 0 && this.lan.proven && !this.lan.isDown;
+    const expectsFrame = this.probed.members !== 0 && this.lan.proven && !this.isLanDown;
     if (expectsFrame && Math.max(lan.answeredAt, ...lan.beaconAt) < recheck.since) return;
     this.recheckedFor = recheck.faultAt;
     this.recheck = null;
@@ -221,7 +236,7 @@ export class Readiness {
       // can still reuse its own segments.
       LOG_VOLUME_FAILED: log === 'failed' || writer === 'failed' || this.logBlockedMs >= volumeHangMs,
       IMAGE_VOLUME_FAILED: images === 'failed',
-      LAN_LINK_DOWN: this.lan.isDown,
+      LAN_LINK_DOWN: this.isLanDown,
       IMAGE_VOLUME_FULL: images === 'full',
       LOG_VOLUME_FULL: log === 'full' || writer === 'full',
       CHECKPOINT_OVERDUE: this.pendingCheckpoint.ms >= this.options.checkpointMs,
@@ -234,8 +249,10 @@ export class Readiness {
 
   private logChanges(faults: readonly MemberFault[]): void {
     const before = this.report.faults;
-    for (const fault of faults.filter((one) => !before.includes(one)))
-      this.ports.log('warn', `${fault}: this member is not ready: ${unreadyTexts[fault]}`);
+    for (const fault of faults.filter((one) => !before.includes(one))) {
+      const stp = fault === 'LAN_LINK_DOWN' && this.blockedPort !== null ? ` (STP: ${this.blockedPort})` : '';
+      this.ports.log('warn', `${fault}: this member is not ready: ${unreadyTexts[fault]}${stp}`);
+    }
     if (faults.length === 0 && before.length > 0) this.ports.log('info', 'this member is ready again');
   }
 
@@ -260,8 +277,10 @@ export class Readiness {
       const entries = leads ? progress.commitOp - this.load.commitOp : 0;
       this.load = { at: now, commitOp: progress.commitOp, entries };
     }
-    // Without a guest nothing reads the taps, so an old finding could never be cleared. Reset it.
-    if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
+    // Without a guest nothing reads the taps, so an old finding could never be cleared. Reset it. Silence
+    // behind a blocked port is no evidence either.
+    if (keeper.state.phase === 'absent' || this.blockedPort !== null)
+      this.lan = new LanLink(this.self, linkSilentMs);
     // A short pause counts as listening time, because the taps queue what arrives meanwhile. Under load, a
     // guest is paused for most of the time.
     const listenedMs = listens ? elapsedMs + (this.unreadMs <= pingMs / 2 ? this.unreadMs : 0) : 0;

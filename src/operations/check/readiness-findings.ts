@@ -11,7 +11,7 @@ export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
   LOG_VOLUME_FAILED: "check the device and the mount of its node directory, and the host's kernel log",
   IMAGE_VOLUME_FAILED: "check the device and the mount of its disk images, and the host's kernel log",
   LAN_LINK_DOWN:
-    "check the host's bridge, its NIC and the switch port on the VM's LAN, and the tap with systemctl status 'falcon-taps@*'",
+    "check the host's bridge, its NIC and the switch port on the VM's LAN, and the tap with systemctl status 'falcon-taps@*'. With STP, a new port is blocked for 30 s: see bridge link",
   IMAGE_VOLUME_FULL: 'free space on the file system of its disk images',
   LOG_VOLUME_FULL: 'free space on the file system of its node directory',
   CHECKPOINT_OVERDUE:

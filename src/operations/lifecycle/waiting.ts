@@ -15,6 +15,7 @@ import { monotonicMs } from '../../lib/time.js';
 import { nameOfVm } from '../known-vms.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
+import { blockedText, BridgeWait } from './bridge-wait.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
@@ -55,15 +56,19 @@ export async function waitForService(
   let end = monotonicMs() + limitMs;
   let readyAt: number | null = null;
   const progress = new Progress(output, interrupt);
+  const bridges = new BridgeWait();
   for (;;) {
     interrupt.check();
     const rows = await fetchAll(place);
     const primary = primaryOf(rows);
+    const blocked = bridges.awaited(rows);
+    if (blocked !== null) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
     const booting = open && isBooting(place, rows, primary, readyAt);
     if (open && primary.guest.starting !== true) readyAt ??= monotonicMs();
-    if (open && !booting && primary.starting !== true && (!byPort || (await portAnswers(place.config)))) {
+    const isReady = open && !booting && primary.starting !== true && blocked === null;
+    if (isReady && (!byPort || (await portAnswers(place.config)))) {
       const [name, role] = [nameOfVm(place), `${primary.node} is primary`];
       const text =
         vm.kind === 'qemu' && vm.ready === 'started'
@@ -85,9 +90,9 @@ export async function waitForService(
       const runs = isSilent || primary?.guest.state === 'booting';
       throw runs ? new StillStartingError(detail) : new FalconError('START_FAILED', detail);
     }
-    progress.report(
-      booting && isSilent ? `booting the VM on ${primary.node}` : (silence ?? startStatus(primary)),
-    );
+    const step =
+      booting && isSilent ? `booting the VM on ${primary.node}` : (silence ?? startStatus(primary));
+    progress.report(blocked ?? step);
     await interrupt.pause(boundsOf(place).pollMs);
   }
 }
@@ -150,7 +155,7 @@ export async function waitForReplica(
         'START_FAILED',
         `no initial sync after ${Math.round(limitMs / 1000)} s: ${state}`,
       );
-    progress.report(syncStatus(primaryOf(rows)) ?? `waiting for ${node.name} to join`);
+    progress.report(syncStatus(primaryOf(rows)) ?? blockedText(own) ?? `waiting for ${node.name} to join`);
     await interrupt.pause(boundsOf(place).pollMs);
   }
 }
