@@ -8,6 +8,9 @@ import { errnoOf } from '../../lib/errors.js';
 import { waitFor } from './migration.js';
 import type { Libvirt } from './virsh.js';
 
+/** The first bytes of every migration stream. */
+const streamMagic = Buffer.from('QEVM');
+
 /** Version 2 of libvirt's private format: the magic, the version, the XML's length, and fields that may be zero. */
 function headerOf(xml: string): Buffer {
   const text = Buffer.from(`${xml}\0`);
@@ -20,19 +23,21 @@ function headerOf(xml: string): Buffer {
 
 /**
  * Starts the domain, paused, from what `migrate` sends to the socket that it is given. Only `uid` can connect to that.
+ * libvirt starts the domain's QEMU without waiting for `migrate`, whose signal is aborted if that fails.
  * The stream passes through this process, so it ends with it. Errors: LIBVIRT_FAILED, those of `migrate`.
  */
 export async function restoreFrom(
   libvirt: Libvirt,
   xml: string,
   uid: number,
-  migrate: (socket: string) => Promise<void>,
+  migrate: (socket: string, failed: AbortSignal) => Promise<void>,
 ): Promise<void> {
   // A replica's unit has its own /tmp.
   const [theirs, ours] = [mkdtempSync('/dev/shm/falcon-out-'), mkdtempSync('/dev/shm/falcon-in-')];
   const [socket, fifo] = [join(theirs, 'socket'), join(ours, 'saved')];
   const server = createServer();
   const streams: Socket[] = [];
+  const failed = new AbortController();
   const close = (): void => streams.forEach((stream) => stream.destroy());
   try {
     makeFifo(fifo);
@@ -50,16 +55,18 @@ export async function restoreFrom(
     }
     const pipe = await openOnceRead(fifo, restored);
     streams.push(pipe.on('error', close));
+    // Never the header alone: QEMU waits for ever on a pipe that is closed before its first byte.
+    pipe.write(Buffer.concat([headerOf(xml), streamMagic]));
     server.once('connection', (source) => {
       streams.push(source.on('error', close));
-      // Never the header alone: QEMU waits for ever on a pipe that is closed before its first byte.
       source.once('data', (first: Buffer) => {
-        pipe.write(Buffer.concat([headerOf(xml), first]));
+        pipe.write(first.subarray(streamMagic.length));
         source.pipe(pipe);
       });
     });
+    restored.catch((error: unknown) => failed.abort(error));
     const [sent, loaded] = await Promise.allSettled([
-      migrate(socket).catch(closing(close)),
+      migrate(socket, failed.signal).catch(closing(close)),
       restored.catch(closing(close)),
     ]);
     // libvirt's reason says more than a broken pipe.

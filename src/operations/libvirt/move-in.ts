@@ -19,6 +19,7 @@ import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
+import { awaitReplicaPorts } from './bridge-ports.js';
 import { replicaPlace } from './handover.js';
 import { unplug } from './usb-redirections.js';
 import type { Redirection } from './usb-redirections.js';
@@ -43,6 +44,7 @@ export async function moveIn(
   for (const [index, disk] of disks.entries())
     await startMirror(domain, disk, diskPlaces(place, node)[index]!.path, index);
   await awaitMirrors(domain, report);
+  await awaitReplicaPorts(cluster.config, report);
   await unplug(domain, redirections);
   const { pid } = (await statusOf(cluster, node.name)).guest;
   try {

@@ -19,6 +19,7 @@ import {
   startMigration,
   waitFor,
 } from '../../adapters/libvirt/migration.js';
+import type { Report } from '../../adapters/libvirt/migration.js';
 import { restoreFrom } from '../../adapters/libvirt/restore-pipe.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
 import type { DomainState } from '../../adapters/libvirt/virsh.js';
@@ -52,6 +53,7 @@ import { serves } from '../observe/survival.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
 import { refuseObstacles } from '../create/findings.js';
+import { awaitDomainPorts } from './bridge-ports.js';
 import {
   approveRelease,
   lockDomain,
@@ -199,12 +201,16 @@ async function moveOut(job: Job, interrupt: Interrupt): Promise<void> {
   const monitor = await openMonitor(job);
   if (pid === null || monitor === null) throw new FalconError('MIGRATION_FAILED', "Falcon's QEMU has ended");
   const progress = new Progress(output, interrupt);
-  await restoreFrom(libvirt, release.xml, userOf(pid), async (socket) => {
-    await startMigration(monitor, `unix:${socket}`, ['auto-converge']);
-    await awaitMigration(monitor, 'completed', (line) => {
+  await restoreFrom(libvirt, release.xml, userOf(pid), async (socket, failed) => {
+    const report: Report = (line) => {
       interrupt.check();
+      failed.throwIfAborted();
       progress.report(line);
-    });
+    };
+    await awaitDomainPorts(cluster.config, report);
+    failed.throwIfAborted();
+    await startMigration(monitor, `unix:${socket}`, ['auto-converge']);
+    await awaitMigration(monitor, 'completed', report);
   }).finally(() => monitor.close());
 }
 
