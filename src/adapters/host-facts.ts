@@ -15,6 +15,7 @@ import {
 import { networkInterfaces, release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
+import type { Bridge } from '../lib/bridge-port.js';
 import { swtpmProgram } from '../lib/bundled.js';
 import { version } from '../lib/formats.js';
 import { readTrimmed } from '../lib/optional-file.js';
@@ -24,8 +25,9 @@ import { bridgesHere } from './host/bridge.js';
 import { confinement } from './host/confinement.js';
 import type { Confinement } from './host/confinement.js';
 import { hasKvm } from './qemu/accelerator.js';
-import { forwards, verdictsOf } from './host/firewall.js';
+import { dropsInvalid, familiesDroppingInvalid, forwards, verdictsOf } from './host/firewall.js';
 import type { Verdicts } from './host/firewall.js';
+import { SpanningTree } from './host/spanning-tree.js';
 import { whyUnconfined } from './qemu/confinement.js';
 import type { Unconfined } from './qemu/confinement.js';
 import { installedQemu, newerQemuVersion, qemuVersionOf } from './qemu/qemu-version.js';
@@ -66,6 +68,12 @@ export interface HostFacts {
   readonly forwarding: 'accepted' | 'dropped' | null;
   /** Rules for bridges drop what no other rule names, whatever the firewall looks at. */
   readonly bridgeDrops: boolean;
+  /** It drops bridged packets that connection tracking finds invalid. Older releases omit it and the next two. */
+  readonly dropsInvalid?: boolean;
+  /** Connection tracking accepts a connection whose handshake it has not seen. */
+  readonly picksUpConnections?: boolean;
+  /** For how many seconds STP blocks a new port, by the name of each bridge that has STP and an uplink. */
+  readonly stpDelays?: Readonly<Record<string, number>>;
   /** Those that are up. */
   readonly rdmaPorts: readonly RdmaPort[];
   /** Size of a packet in bytes, by the name of the bridge. */
@@ -91,10 +99,19 @@ const blockBytes = 512;
 const forces = 50;
 const forcedBytes = 4096;
 
-/** `wanted`: on the disk that is measured, where there may be nothing yet; a file is written there for a moment. */
-export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostFacts {
+/**
+ * `wanted`: on the disk that is measured, where there may be nothing yet; a file is written there for a moment.
+ * `daemon`: the pid of the replica's, if it runs.
+ */
+export function hostFacts(
+  wanted: string,
+  vm: ConfiguredVm | null = null,
+  daemon: number | null = null,
+): HostFacts {
   const directory = existingPart(resolve(wanted));
-  const rules = firewallRules();
+  const bridgeFiltered = readTrimmed('/proc/sys/net/bridge/bridge-nf-call-iptables') === '1';
+  const rules = firewallRules(bridgeFiltered);
+  const bridges = bridgesHere();
   const binary = installedQemu(vm);
   const installed = binary === null ? null : qemuVersionOf(binary);
   return {
@@ -112,11 +129,14 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     clockSource: readTrimmed('/sys/devices/system/clocksource/clocksource0/current_clocksource') ?? 'unknown',
     clockSynchronised: synchronised(),
     clockDriftPpm: clockDrift(),
-    bridgeFiltered: readTrimmed('/proc/sys/net/bridge/bridge-nf-call-iptables') === '1',
+    bridgeFiltered,
     forwarding: rules === null ? null : rules.forwarded ? 'accepted' : 'dropped',
     bridgeDrops: rules?.bridged === false,
+    dropsInvalid: rules?.dropsInvalid === true,
+    picksUpConnections: readTrimmed('/proc/sys/net/netfilter/nf_conntrack_tcp_loose') !== '0',
+    stpDelays: stpDelays(bridges),
     rdmaPorts: rdmaPorts(),
-    bridges: Object.fromEntries(bridgesHere().map(({ name, mtu }) => [name, mtu])),
+    bridges: Object.fromEntries(bridges.map(({ name, mtu }) => [name, mtu])),
     addresses: Object.fromEntries(
       Object.entries(networkInterfaces()).map(([name, all = []]) => [
         name,
@@ -126,7 +146,7 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     version,
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
     numa: numaFacts(),
-    confinement: confinement(),
+    confinement: confinement(daemon),
     unconfined: whyUnconfined(binary),
     systemSwtpm: swtpmProgram === '/usr/bin/swtpm',
     timeMs: Date.now(),
@@ -212,13 +232,26 @@ function clockDrift(): number | null {
 }
 
 /** null: there is no firewall that can be asked. */
-function firewallRules(): Verdicts | null {
+function firewallRules(bridgeFiltered: boolean): (Verdicts & { readonly dropsInvalid: boolean }) | null {
   const listed = says('nft', '--json', 'list', 'ruleset');
   // The older kind of tables is not in that list.
-  const table = says('iptables', '-S', 'FORWARD');
+  const table = says('iptables', '-S');
   if (listed === null && table === null) return null;
   const { forwarded, bridged } = listed === null ? { forwarded: true, bridged: true } : verdictsOf(listed);
-  return { forwarded: forwarded && (table === null || forwards(table)), bridged };
+  const families = listed === null ? [] : familiesDroppingInvalid(listed);
+  const ipDrops = families.length > 0 || dropsInvalid(table ?? '');
+  return {
+    ...{ forwarded: forwarded && (table === null || forwards(table)), bridged },
+    dropsInvalid: families.includes('bridge') || (bridgeFiltered && ipDrops),
+  };
+}
+
+function stpDelays(bridges: readonly Bridge[]): Record<string, number> {
+  const stp = new SpanningTree();
+  const delays = bridges.map(
+    ({ name, hasUplink }) => [name, hasUplink ? stp.delaySeconds(name) : 0] as const,
+  );
+  return Object.fromEntries(delays.filter(([, seconds]) => seconds > 0));
 }
 
 function rdmaPorts(): RdmaPort[] {

@@ -216,7 +216,8 @@ export class LocalHost implements Host {
   }
 
   facts(): Promise<HostFacts> {
-    return Promise.resolve(hostFacts(this.place.directory, this.place.config.vm));
+    const { directory, config } = this.place;
+    return Promise.resolve(hostFacts(directory, config.vm, findDaemon(directory, this.node.name)));
   }
 
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {

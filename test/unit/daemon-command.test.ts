@@ -1,18 +1,33 @@
 /** The options of Node.js that falcond runs with. */
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
+import { daemonLauncher } from '../../src/adapters/host/confinement.js';
 import { daemonCommand } from '../../src/api/host/lifecycle.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 const program = '/usr/lib/falcon/dist/src/daemon/main.js';
 const args = daemonCommand(program, '${FALCON_DIR}', '${FALCON_NODE}').slice(1);
 
+const packaged = (name: string): string =>
+  readFileSync(join(repositoryRoot, 'cluster/package/files', name), 'utf8');
+
 void t.test('systemd starts the daemon as the CLI does', async (t) => {
-  const unit = readFileSync(join(repositoryRoot, 'cluster/package/files/falcond@.service'), 'utf8');
-  t.equal(/^ExecStart=\S+ (.*)/m.exec(unit)?.[1], args.join(' '));
+  const [, launcher, passed] = /^ExecStart=(\S+) (.*)/m.exec(packaged('falcond@.service')) ?? [];
+  const options = /^exec \S+ (.*) "\$@"$/m.exec(packaged('falcond'))?.[1];
+  t.equal(launcher, daemonLauncher);
+  t.equal(`${options} ${passed}`, args.join(' '));
+});
+
+void t.test('units start only programs that stock SELinux labels bin_t', async (t) => {
+  const units = readdirSync(join(repositoryRoot, 'cluster/package/files')).filter((name) =>
+    name.endsWith('.service'),
+  );
+  const commands = units.flatMap((name) => packaged(name).match(/^Exec\w+=.*/gm) ?? []);
+  t.not(commands.length, 0);
+  for (const command of commands) t.match(command, /^\w+=[-+]*\/usr\/(bin|libexec)\//);
 });
 
 void t.test('a function needs no compiling at its first call, even after a collection', async (t) => {

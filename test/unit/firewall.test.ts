@@ -1,7 +1,12 @@
 /** What a firewall does with frames for a VM on this host's bridge, by what nft and iptables list. */
 import t from 'tap';
 
-import { forwards, verdictsOf } from '../../src/adapters/host/firewall.js';
+import {
+  dropsInvalid,
+  familiesDroppingInvalid,
+  forwards,
+  verdictsOf,
+} from '../../src/adapters/host/firewall.js';
 
 /** As nft 1.0.6 lists a table with a chain at `hook`. */
 function listed(family: string, policy: string, rules: readonly object[][], hook = 'forward'): string {
@@ -29,6 +34,32 @@ t.test('nftables', (t) => {
   t.same(verdictsOf(listed('inet', 'accept', [[counter, reject]])), { forwarded: false, bridged: true });
   t.same(verdictsOf(listed('inet', 'accept', [[fromOne, counter, reject]])), open, 'some of it');
   t.same(verdictsOf(listed('inet', 'accept', [[counter, { accept: null }]])), open);
+  t.end();
+});
+
+t.test('rules that drop invalid packets', (t) => {
+  const state = { ct: { key: 'state' } };
+  const match = (right: unknown): object => ({ match: { op: 'in', left: state, right } });
+  const drop = { drop: null };
+  const map = {
+    vmap: {
+      key: state,
+      data: {
+        set: [
+          ['established', { accept: null }],
+          ['invalid', drop],
+        ],
+      },
+    },
+  };
+  const found = (family: string, rule: object[], hook?: string): string[] =>
+    familiesDroppingInvalid(listed(family, 'accept', [rule], hook));
+  t.same(found('ip', [match('invalid'), counter, drop]), ['ip']);
+  t.same(found('bridge', [map]), ['bridge']);
+  t.same(found('inet', [match('invalid'), drop], 'input'), [], 'about the host itself');
+  t.same(found('inet', [match('new'), drop]), []);
+  t.ok(dropsInvalid('-P FORWARD ACCEPT\n-A PVEFW-FORWARD -m conntrack --ctstate INVALID -j DROP\n'));
+  t.notOk(dropsInvalid('-A INPUT -m conntrack --ctstate INVALID -j DROP\n'));
   t.end();
 });
 

@@ -5,8 +5,10 @@ import t from 'tap';
 
 import { hostFacts } from '../../src/adapters/host-facts.js';
 import type { HostFacts } from '../../src/adapters/host-facts.js';
+import { zonesIn } from '../../src/adapters/host/confinement.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';
+import type { Finding } from '../../src/operations/check/host-findings.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const gibibyte = 2 ** 30;
@@ -70,6 +72,75 @@ t.test('what is missing, and how much that matters', (t) => {
   );
   const one = { rdmaPorts: [port], root: false, memlockBytes: 65_536 };
   t.same(troubles(one, 'verbs'), ['bad rights', 'bad locked memory']);
+  t.end();
+});
+
+t.test('firewalld counts only in the zone that replication arrives in', (t) => {
+  const listed =
+    'libvirt\n  interfaces: virbr0\ninternal\n  interfaces: eno2 eno3\ntrusted\n  sources: 10.0.5.0/24 ipset:x';
+  const addresses = {
+    lo: ['127.0.0.1'],
+    virbr0: ['192.168.122.1'],
+    br0: ['10.0.0.1'],
+    eno3: ['10.0.1.1', '10.0.5.1'],
+  };
+  const found = (open: readonly string[], address: string | null): Finding | undefined => {
+    const firewalldZones = zonesIn(listed, 'public').map((zone) => ({
+      ...zone,
+      ports: open.includes(zone.name) ? ['1-65535'] : [],
+    }));
+    const confinement = {
+      selinuxEnforces: false,
+      apparmorProfiles: [],
+      firewalldPorts: ['1-65535'],
+      firewalldZones,
+    };
+    const node = address === null ? null : { ...config('tcp').nodes[0]!, address };
+    return findingsOf({ ...good, addresses, confinement }, null, node).find(
+      ({ what }) => what === 'firewalld',
+    );
+  };
+  t.match(found(['libvirt'], null), {
+    state: 'warning',
+    found: /zone public of br0/,
+    remedy: /--zone=public /,
+  });
+  t.match(found(['public', 'internal', 'trusted'], null), { state: 'good' });
+  t.match(found(['public'], '10.0.0.1'), { state: 'good' }, 'the default zone');
+  t.match(found(['public'], '10.0.1.1'), { state: 'warning', remedy: /--zone=internal / });
+  t.match(found(['trusted'], '10.0.5.1'), { state: 'good' }, 'a zone of sources');
+  t.end();
+});
+
+t.test("SELinux: the daemon's domain is reported", (t) => {
+  const found = (daemon: string | null, launcher: string, selinuxEnforces = true): Finding | undefined => {
+    const confinement = {
+      selinuxEnforces,
+      selinux: { daemon, launcher },
+      apparmorProfiles: [],
+      firewalldPorts: null,
+    };
+    return findingsOf({ ...good, confinement }, null).find(({ what }) => what === 'SELinux');
+  };
+  t.match(found('unconfined_service_t', 'bin_t'), { state: 'good', found: /runs in unconfined_service_t/ });
+  t.match(found('init_t', 'bin_t'), { state: 'warning', found: /runs in init_t/, remedy: /falcon restart/ });
+  t.match(found(null, 'lib_t'), { state: 'warning', remedy: /^restorecon/ });
+  t.match(found('init_t', 'bin_t', false), {
+    state: 'good',
+    found: 'permissive, and falcond runs in init_t',
+  });
+  t.end();
+});
+
+t.test('STP on the bridge of the VM, and a firewall that drops invalid packets', (t) => {
+  const found = (facts: Partial<HostFacts>): string[] =>
+    findingsOf({ ...good, ...facts }, null, { ...config('tcp').nodes[0]!, bridges: ['br0:20'] })
+      .filter(({ what }) => what === 'spanning tree' || what === 'conntrack')
+      .map(({ state, what }) => `${state} ${what}`);
+  t.same(found({ stpDelays: { br1: 30 }, picksUpConnections: false }), []);
+  t.same(found({ stpDelays: { br0: 30 } }), ['warning spanning tree']);
+  t.same(found({ dropsInvalid: true, picksUpConnections: true }), ['good conntrack']);
+  t.same(found({ dropsInvalid: true, picksUpConnections: false }), ['warning conntrack']);
   t.end();
 });
 
@@ -143,6 +214,6 @@ t.test('this host', (t) => {
   t.ok(facts.forcesMs.length > 0 && facts.forcesMs.every((ms) => ms >= 0));
   t.match(facts.kernel, /^\d+\./);
   t.ok(facts.shmFreeBytes > 0 && facts.diskFreeBytes > 0);
-  t.equal(findingsOf({ ...facts, qemu: null }, null).length, 15);
+  t.equal(findingsOf({ ...facts, qemu: null, stpDelays: {}, dropsInvalid: false }, null).length, 15);
   t.end();
 });

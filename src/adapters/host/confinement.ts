@@ -2,30 +2,92 @@
 import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
 
-export interface Confinement {
-  readonly selinuxEnforces: boolean;
-  /** The names of the AppArmor profiles that are enforced. */
-  readonly apparmorProfiles: readonly string[];
-  /** The TCP ports that firewalld's active zones open, like `7400-7499`. null: it does not run. */
-  readonly firewalldPorts: readonly string[] | null;
+export interface FirewallZone {
+  readonly name: string;
+  /** It also has every interface that no zone names. */
+  readonly isDefault: boolean;
+  readonly interfaces: readonly string[];
+  readonly sources: readonly string[];
+  /** Its open TCP ports, like `7400-7499`. */
+  readonly ports: readonly string[];
 }
 
-export function confinement(): Confinement {
+/** Types, such as `bin_t`. */
+export interface SelinuxLabels {
+  /** The domain of the replica's daemon; null: it does not run. */
+  readonly daemon: string | null;
+  /** Of the program that systemd starts; null: the package is not installed. */
+  readonly launcher: string | null;
+}
+
+export interface Confinement {
+  readonly selinuxEnforces: boolean;
+  /** Absent: SELinux is disabled, or the host has an older release. */
+  readonly selinux?: SelinuxLabels;
+  /** The names of the AppArmor profiles that are enforced. */
+  readonly apparmorProfiles: readonly string[];
+  /** The TCP ports that any of firewalld's zones opens. null: it does not run. Older releases know only this. */
+  readonly firewalldPorts: readonly string[] | null;
+  /** The active ones. */
+  readonly firewalldZones?: readonly FirewallZone[];
+}
+
+export const daemonLauncher = '/usr/libexec/falcon/falcond';
+
+/** `daemon`: the pid of the replica's; null: there is none. */
+export function confinement(daemon: number | null): Confinement {
   const profiles = readTrimmed('/sys/kernel/security/apparmor/profiles') ?? '';
+  const enforces = readTrimmed('/sys/fs/selinux/enforce');
+  const zones = says('firewall-cmd', '--state') === 'running' ? firewalldZones() : null;
   return {
-    selinuxEnforces: readTrimmed('/sys/fs/selinux/enforce') === '1',
+    selinuxEnforces: enforces === '1',
+    ...(enforces !== null && { selinux: selinuxLabels(daemon) }),
     apparmorProfiles: [...profiles.matchAll(/^(.*(?:falcon|swtpm).*) \(enforce\)$/gm)].map(
       ([, name]) => name!,
     ),
-    firewalldPorts: says('firewall-cmd', '--state') === 'running' ? firewalldPorts() : null,
+    firewalldPorts: zones?.flatMap(({ ports }) => ports) ?? null,
+    ...(zones !== null && { firewalldZones: zones }),
   };
 }
 
-function firewalldPorts(): string[] {
-  const zones = says('firewall-cmd', '--get-active-zones')?.match(/^\S+/gm) ?? [];
-  return zones.flatMap((zone) => {
-    if (says('firewall-cmd', '--permanent', `--zone=${zone}`, '--get-target') === 'ACCEPT')
-      return ['1-65535'];
-    return says('firewall-cmd', `--zone=${zone}`, '--list-ports')?.match(/[\d-]+(?=\/tcp)/g) ?? [];
+function selinuxLabels(daemon: number | null): SelinuxLabels {
+  // A context is USER:ROLE:TYPE:LEVEL.
+  const typeOf = (context: string | null): string | null => context?.match(/[^:\0]+/g)?.[2] ?? null;
+  return {
+    daemon: daemon === null ? null : typeOf(readTrimmed(`/proc/${daemon}/attr/current`)),
+    launcher: typeOf(says('stat', '--format=%C', daemonLauncher)),
+  };
+}
+
+function firewalldZones(): FirewallZone[] {
+  const listed = says('firewall-cmd', '--get-active-zones') ?? '';
+  return zonesIn(listed, says('firewall-cmd', '--get-default-zone')).map((zone) => ({
+    ...zone,
+    ports: portsOf(zone.name),
+  }));
+}
+
+/** `listed`: by `firewall-cmd --get-active-zones`, which may omit the default zone. */
+export function zonesIn(listed: string, defaultZone: string | null): Omit<FirewallZone, 'ports'>[] {
+  const zones = (listed.match(/^\S.*(?:\n .*)*/gm) ?? []).map((text) => {
+    const field = (name: string): string[] =>
+      new RegExp(`^ +${name}:(.*)`, 'm').exec(text)?.[1]?.match(/\S+/g) ?? [];
+    const name = text.split(/\s/)[0]!;
+    return {
+      name,
+      isDefault: name === defaultZone,
+      interfaces: field('interfaces'),
+      sources: field('sources'),
+    };
   });
+  if (defaultZone === null || zones.some(({ isDefault }) => isDefault)) return zones;
+  return [...zones, { name: defaultZone, isDefault: true, interfaces: [], sources: [] }];
+}
+
+function portsOf(zone: string): string[] {
+  const settings = says('firewall-cmd', `--info-zone=${zone}`) ?? '';
+  // libvirt's zone accepts what it forwards, and has a rule that rejects what is for the host.
+  const rejectsRest = /^\s*rule (priority="\d+" )?(reject|drop)\s*$/m.test(settings);
+  if (/^ +target: ACCEPT$/m.test(settings) && !rejectsRest) return ['1-65535'];
+  return /^ +ports:.*/m.exec(settings)?.[0].match(/[\d-]+(?=\/tcp)/g) ?? [];
 }

@@ -53,7 +53,31 @@ function refusesAll({ expr }: Rule): boolean {
   return words.length === 1 && refusals.includes(words[0] ?? '');
 }
 
-/** `listed`: by `iptables -S FORWARD`. */
+/**
+ * The families, such as `inet` or `bridge`, with a rule that drops passing packets which connection tracking
+ * finds invalid. `listed`: by `nft --json list ruleset`.
+ */
+export function familiesDroppingInvalid(listed: string): string[] {
+  const { nftables } = JSON.parse(listed) as Listed;
+  const isForHost = ({ family, table, chain: name }: Rule): boolean =>
+    nftables.some(
+      ({ chain }) =>
+        chain?.family === family &&
+        chain.table === table &&
+        chain.name === name &&
+        (chain.hook === 'input' || chain.hook === 'output'),
+    );
+  const matches = ({ expr }: Rule): boolean =>
+    /"ct":\{"key":"state".*"invalid".*"(drop|reject)"/.test(JSON.stringify(expr));
+  return nftables.flatMap(({ rule }) => (rule && matches(rule) && !isForHost(rule) ? [rule.family] : []));
+}
+
+/** The same for `iptables -S`. */
+export function dropsInvalid(listed: string): boolean {
+  return /^-A (?!INPUT |OUTPUT ).*--(ct)?state \S*INVALID.* -j (DROP|REJECT)/m.test(listed);
+}
+
+/** `listed`: by `iptables -S`. */
 export function forwards(listed: string): boolean {
   return !/^-P FORWARD DROP$|^-A FORWARD -j (DROP|REJECT)/m.test(listed);
 }

@@ -6,6 +6,7 @@ import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { isNewer } from '../../lib/machine-types.js';
 import { formatBytes } from '../../lib/units.js';
+import { bridgeChecks } from './bridge-findings.js';
 import { qemuConfinementChecks } from './confinement-findings.js';
 import { confinementChecks, nodeJs } from './platform-findings.js';
 import type { Judged } from './platform-findings.js';
@@ -59,6 +60,7 @@ export function findingsOf(
     'forcing to disk': forcing(facts),
     clock: clock(facts),
     'bridge firewall': bridge(facts),
+    ...bridgeChecks(facts, node),
     ...qemuConfinementChecks(facts, config, node),
     ...confinementChecks(facts, config, node),
     RDMA: rdma(facts, config, node),
