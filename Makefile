@@ -71,12 +71,12 @@ test: ## run all tests but the long ones: TYPES="unit golden" for some of them, 
 	@cluster/build/run-tests $(TYPES)
 
 test-deployment: ## run README's deployment on three packaged hosts, which are containers
-	@$(PREPARE) $(FOR_TESTS) test/deployment/packages cluster/package/packages test/machines/packages test/hardware/packages
+	@$(PREPARE) $(FOR_TESTS) package test/deployment/packages test/machines/packages test/hardware/packages
 	@cluster/build/run-tests deployment
 
 test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu|intel, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is one of:" $$(basename -a test/long/*/) >&2; exit 2; }
-	@$(PREPARE) $(FOR_TESTS) test/long/packages cluster/intel/packages cluster/qemu/spice-packages
+	@$(PREPARE) $(FOR_TESTS) $(if $(filter qemu intel simulator network,$(LONG_AREA)),,package) test/long/packages cluster/intel/packages cluster/qemu/spice-packages
 	@[[ $$LONG_AREA =~ ^(qemu|intel|simulator|network)$$ ]] || test/machines/root "$$(cluster/package/build)" >/dev/null
 	@if [[ $${LONG_AREA:-qemu} =~ ^(qemu|intel)$$ ]]; then for series in 7.2 10.0; do cluster/qemu/build --series $$series >/dev/null; done; fi
 	@if [[ $${LONG_AREA:-intel} == intel ]]; then cluster/intel/run --prepare; fi
@@ -110,11 +110,8 @@ softroce: ## run CMD='...' on a machine with RDMA devices (soft-RoCE): OUT=folde
 	@cluster/softroce/run $(if $(OUT),--out '$(OUT)') $(if $(SOFTROCE_COMMAND),-- "$$SOFTROCE_COMMAND",--help)
 
 deb: ## build the packages for hosts, with Debian's newest QEMUs: prints the path of the .deb. The RPM and QEMU's source are put beside it
-	@grep -qx VERSION_CODENAME=bookworm /etc/os-release || { echo 'falcon: START_FAILED: packages are built on Debian 12, for its glibc: run cluster/package/for-debian bookworm' >&2; exit 1; }
-	@$(PREPARE) typescript release images cluster/package/packages cluster/qemu/spice-packages
-	@for series in 7.2 10.0; do cluster/qemu/build --newest --spice --series $$series >/dev/null; done
-	@deb=$$(cluster/package/build); rpm=$$(cluster/package/rpm "$$deb"); source=$$(cluster/package/source "$$deb"); \
-	  echo "the RPM is $$rpm; distribute both with $$source" >&2; echo "$$deb"
+	@$(PREPARE) typescript release package deb
+	@cluster/package/all
 
 demo: ## kill the primary under a client: SEED= IDLE= KILLS= HOSTS= JSON=1
 	@$(PREPARE) $(FOR_DEMO)
@@ -133,7 +130,7 @@ demo-trouble: ## bad memory, a slow disk, a hung service, a panic, under a clien
 	@cluster/demo/run trouble
 
 demo-fleet: ## five hosts with BMCs, three VMs; hosts die one after the other: JSON=1
-	@$(PREPARE) typescript release demo
+	@$(PREPARE) typescript release demo package
 	@cluster/demo/run fleet
 
 demo-rdma: ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS= RELEASE= SLOW= JSON=1 LOGS=

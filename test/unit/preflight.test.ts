@@ -61,6 +61,12 @@ for (const [name, [change, message]] of Object.entries(unsuitable))
     t.match(onMachine(t, change, 'make demo'), { status: 2, err: message, began: false });
   });
 
+void t.test('make deb names all that it lacks before it builds', options, async (t) => {
+  const hide = 'for one in $(which -a micromamba); do mount --bind os-release "$one"; done';
+  const err = /micromamba: .*\n.*github.com\/mamba-org.*\n.*mirror: .* lacks Debian trixie/;
+  t.match(onMachine(t, hide, 'make deb'), { status: 2, err, began: false });
+});
+
 void t.test('not root', options, async (t) => {
   const asUser =
     'setpriv --reuid 65534 --inh-caps +dac_read_search --ambient-caps +dac_read_search cluster/build/prepare tests';
