@@ -5,6 +5,7 @@
 #include <linux/filter.h>
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
+#include <linux/netlink.h>
 #include <net/if.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -60,6 +61,14 @@ Napi::Value SocketPair(const Napi::CallbackInfo& info) {
   if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, fds.data()) != 0)
     return Refuse(info.Env(), "socketpair");
   return ArrayOf(info.Env(), fds);
+}
+
+// netfilterSocket(): a descriptor.
+Napi::Value NetfilterSocket(const Napi::CallbackInfo& info) {
+  const int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, NETLINK_NETFILTER);
+  if (fd >= 0) return Napi::Number::New(info.Env(), fd);
+  Throw(info.Env(), {"TAP_OPEN", ErrnoText("open a netfilter socket", errno)});
+  return info.Env().Null();
 }
 
 // listenAt(path): a descriptor.
@@ -154,6 +163,7 @@ Napi::Value OpenPacketSocket(const Napi::CallbackInfo& info) {
 void ExportDescriptors(Napi::Env env, Napi::Object exports) {
   exports.Set("socketPair", Napi::Function::New(env, SocketPair, "socketPair"));
   exports.Set("openPacketSocket", Napi::Function::New(env, OpenPacketSocket, "openPacketSocket"));
+  exports.Set("netfilterSocket", Napi::Function::New(env, NetfilterSocket, "netfilterSocket"));
   exports.Set("listenAt", Napi::Function::New(env, ListenAt, "listenAt"));
   exports.Set("receiveDescriptors",
               Napi::Function::New(env, ReceiveDescriptors, "receiveDescriptors"));

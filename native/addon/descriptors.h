@@ -1,4 +1,4 @@
-// Unix sockets as plain descriptors, which Node.js can neither make nor pass.
+// Unix and netlink sockets as plain descriptors, which Node.js can neither make nor pass.
 #pragma once
 
 #include <napi.h>
@@ -9,7 +9,7 @@
 
 namespace falcon::addon {
 
-// Adds socketPair, listenAt and receiveDescriptors.
+// Adds socketPair, listenAt, receiveDescriptors and netfilterSocket.
 void ExportDescriptors(Napi::Env env, Napi::Object exports);
 
 // Of an array of numbers; none of anything else.

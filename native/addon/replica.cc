@@ -65,6 +65,7 @@ Napi::Function Replica::Define(Napi::Env env, ReadMore read_more) {
                       InstanceMethod("setRoute", &Replica::SetRoute),
                       InstanceMethod("takeStream", &Replica::TakeStream),
                       InstanceMethod("restoreTaps", &Replica::RestoreTaps),
+                      InstanceMethod("takeSourceAddresses", &Replica::TakeSourceAddresses),
                       InstanceMethod("startLoad", &Replica::StartLoad),
                       InstanceMethod("close", &Replica::Close)},
                      reinterpret_cast<void*>(read_more));
@@ -251,6 +252,15 @@ Napi::Value Replica::TakeStream(const Napi::CallbackInfo& info) {
 
 Napi::Value Replica::RestoreTaps(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), reactor_ == nullptr ? 0 : reactor_->RestoreTaps());
+}
+
+Napi::Value Replica::TakeSourceAddresses(const Napi::CallbackInfo& info) {
+  Napi::Array addresses = Napi::Array::New(info.Env());
+  if (reactor_ == nullptr) return addresses;
+  for (const Address& one : reactor_->TakeSourceAddresses())
+    addresses.Set(addresses.Length(),
+                  Napi::Buffer<uint8_t>::Copy(info.Env(), one.data(), one.size()));
+  return addresses;
 }
 
 Napi::Value Replica::StartLoad(const Napi::CallbackInfo& info) {

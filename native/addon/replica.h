@@ -39,6 +39,7 @@ class Replica : public Napi::ObjectWrap<Replica> {
   Napi::Value ExpectVm(const Napi::CallbackInfo& info);
   Napi::Value TakeStream(const Napi::CallbackInfo& info);
   Napi::Value RestoreTaps(const Napi::CallbackInfo& info);
+  Napi::Value TakeSourceAddresses(const Napi::CallbackInfo& info);
   Napi::Value StartLoad(const Napi::CallbackInfo& info);
   Napi::Value Close(const Napi::CallbackInfo& info);
   void Deliver(Napi::Env env, Napi::Function callback);

@@ -19,7 +19,6 @@
 #include "os/threads.h"
 #include "os/worker_pool.h"
 #include "plane/spin_policy.h"
-#include "plane/tap_wire.h"
 
 namespace falcon {
 namespace {
@@ -142,6 +141,8 @@ int Reactor::RestoreTaps() {
   }
   return restored;
 }
+
+std::vector<Address> Reactor::TakeSourceAddresses() { return wire_->sources().TakeNew(); }
 
 Status Reactor::MapFlowRecord() {
   if (options_.flow_record < 0) return Ok();

@@ -25,6 +25,7 @@
 #include "plane/connector.h"
 #include "plane/data_plane.h"
 #include "plane/load.h"
+#include "plane/tap_wire.h"
 #include "vm/rings/builtin_service.h"
 #include "vm/rings/vm_link.h"
 
@@ -105,6 +106,8 @@ class Reactor {
   void TakeStream(UniqueFd stream, std::vector<std::byte> head);
   // Attaches to the taps that were deleted and made anew. Returns how many.
   int RestoreTaps();
+  // Returns the addresses that the guest has newly sent from.
+  [[nodiscard]] std::vector<Address> TakeSourceAddresses();
   void StartLoad(const LoadOptions& load);
 
   // Takes what has happened since the last call.
@@ -138,7 +141,7 @@ class Reactor {
   std::unique_ptr<Storage> storage_;
   RecoveredLog recovered_;
   std::unique_ptr<Clock> clock_;
-  std::unique_ptr<WireSink> wire_;
+  std::unique_ptr<TapWire> wire_;
   std::vector<UniqueFd> taps_;
   UniqueMapping<> flow_record_;
   VmRings rings_;

@@ -36,6 +36,7 @@ TapWire::TapWire(const std::vector<UniqueFd>* taps, bool gso)
       tagged_(FALCON_FRAME_MAX_BYTES) {}
 
 bool TapWire::Write(Frame frame) {
+  sources_.Sent(frame);
   if (const size_t mss = MssOf(frame); mss != 0 && segments()) {
     const bool wrote = WriteRun();
     return WriteLarge(frame, mss) && wrote;

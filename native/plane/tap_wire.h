@@ -6,6 +6,7 @@
 #include "os/tap.h"
 #include "os/unique_fd.h"
 #include "plane/plane_types.h"
+#include "vm/lan/source_addresses.h"
 #include "vm/packet/datagram_run.h"
 #include "vm/packet/segment_run.h"
 
@@ -20,6 +21,7 @@ class TapWire final : public WireSink {
   void BeginBurst() override { merges_ = segments(); }
   bool EndBurst(bool send) override;
   Frame Read() override;
+  [[nodiscard]] SourceAddresses& sources() { return sources_; }
 
  private:
   bool AddToRun(Frame frame);
@@ -36,6 +38,7 @@ class TapWire final : public WireSink {
   // At most one of them has frames.
   SegmentRun run_;
   DatagramRun datagrams_;
+  SourceAddresses sources_;
   size_t next_ = 0;
   std::vector<std::byte> read_, tagged_, headers_;
 };

@@ -1,10 +1,12 @@
 /** Starts the side jobs that run by timers or on the host's events. */
 import { loadNative } from '../adapters/addon/native.js';
 import { giveSigns } from '../adapters/host/alive.js';
+import { cardsOf } from '../api/config/vm-config.js';
 import { diskPlaces } from '../api/directory/cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { SideJob } from '../lib/side-job.js';
+import { recordLanAddresses } from './observe/lan-addresses.js';
 import { LimitWatch } from './observe/limit-watch.js';
 import { startMetrics } from './observe/metrics.js';
 import type { Parts } from './parts.js';
@@ -44,6 +46,15 @@ export function startPeriodicJobs(parts: Parts): SideJob[] {
       job.every(bounds.tapRestoreMs, () => {
         if (replica.restoreTaps() > 0) warn('a tap was deleted and made anew, and is attached again');
       }),
+    'LAN addresses': (job) => {
+      if (!node.vm || config.vm.kind !== 'qemu') return;
+      recordLanAddresses(job, {
+        path: paths.lan,
+        configured: cardsOf(config.vm).flatMap(({ address }) => address ?? []),
+        takeNew: () => replica.takeSourceAddresses(),
+        standing: () => ({ view: engine.core.status.view, isPrimary: engine.role === 'primary' }),
+      });
+    },
     'storage heartbeat': (job) => job.defer(giveSigns(node, heartbeatFailed)),
   };
   return Object.entries(jobs).map(([name, begin]) => new SideJob(name, warn).start(begin));

@@ -34,7 +34,7 @@ const help = `usage: falcon-host serve               answers requests on standar
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
        falcon-host leave CLUSTER       hands over or shuts the guest down, as far as needed, and stops the daemon
        falcon-host tidy CLUSTER        removes what the replica has outside its directory, unless its guest waits for a daemon
-       falcon-host watch CLUSTER       restores the replica's taps when they are lost; without systemd: watch DIR NODE
+       falcon-host watch CLUSTER       restores lost taps, and clears stale connection tracking; without systemd: watch DIR NODE
 
 For "falcon" on other machines, and for the units falcond@CLUSTER and falcon-taps@CLUSTER. Not for people.`;
 

@@ -1,4 +1,7 @@
-/** Restores a replica's taps when the host's network is restarted. It has the privileges for that, which the daemon lacks. */
+/**
+ * Restores a replica's taps when the host's network is restarted, and clears stale connection tracking. It has the
+ * privileges for that, which the daemon lacks.
+ */
 import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
@@ -7,7 +10,7 @@ import { parseConfig } from '../api/config/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { tapsOf } from '../api/config/taps.js';
 import { cardsOf } from '../api/config/vm-config.js';
-import { nodeNamed } from '../api/directory/cluster.js';
+import { nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
@@ -15,6 +18,7 @@ import { parsePort, vlanBridgeOf } from '../lib/bridge-port.js';
 import type { JoinedTap } from '../lib/bridge-port.js';
 import { formatError } from '../lib/errors.js';
 import { sleep } from '../lib/time.js';
+import { watchConntrack } from './conntrack-watch.js';
 import { LocalHost } from './local-host.js';
 
 /** `supervised`: systemd stops it. Otherwise it returns when the replica has ended. */
@@ -25,6 +29,7 @@ export async function watchTaps(
   say: Say,
 ): Promise<void> {
   const host = new LocalHost(place, node, say);
+  watchConntrack(nodePaths(place.directory, node.name).lan, say);
   const changes = new LinkChanges();
   const failures = new Map<string, string>();
   let taps: readonly JoinedTap[] = [];

@@ -248,6 +248,8 @@ export interface NativeReplica {
   tapFds(): number[];
   /** Attaches to the taps that were deleted and made anew. Returns how many. */
   restoreTaps(): number;
+  /** The addresses that the guest has newly sent from, as IPv6 or mapped IPv4. */
+  takeSourceAddresses(): Uint8Array[];
   /** These two duplicate their descriptors. */
   expectVm(links?: readonly number[]): void;
   takeStream(fd: number, head: Uint8Array): void;
@@ -296,6 +298,8 @@ export interface NativeAddon {
   readonly listenAt: (path: string) => number;
   /** Connects, and resolves to those of the first message. */
   readonly receiveDescriptors: (path: string, limitMs: number) => Promise<number[]>;
+  /** A non-blocking socket for NETLINK_NETFILTER. Errors: TAP_OPEN. */
+  readonly netfilterSocket: () => number;
   /** What memfds may take: the available memory, less a reserve for the host. */
   readonly spareMemoryBytes: () => number;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */

@@ -52,6 +52,7 @@ export interface NodePaths {
   readonly uefi: string;
   /** What was noticed and decided here. */
   readonly events: string;
+  readonly lan: string;
 }
 
 export interface Cluster {
@@ -81,6 +82,7 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
     disks: join(directory, 'disks'),
     uefi: join(directory, uefiVariablesName),
     events: join(directory, 'events.jsonl'),
+    lan: join(directory, 'lan.json'),
   };
 }
 
