@@ -39,6 +39,27 @@ async function expectStored(t: Test, site: Site): Promise<void> {
 }
 
 const steps: Record<string, Step> = {
+  async 'the hosts are stock'(t, site) {
+    t.match(
+      await site.on('h1', 'getent ahostsv4 h1; grep -c h2 /etc/hosts || true'),
+      /^127\.0\.1\.1 [^]*\n0\n$/,
+    );
+    t.equal(
+      (
+        await site.attempt(
+          'h1',
+          'ssh -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null h1 true',
+        )
+      ).status,
+      255,
+      'h1 has no key for itself',
+    );
+    t.match(
+      await site.on('h1', 'ssh h2 nmcli --get-values GENERAL.STATE,bridge.stp connection show br0'),
+      /^yes\nactivated$/m,
+    );
+  },
+
   async selftest(t, site) {
     const { status, out, err } = await site.attempt('h1', readme('selftest'));
     t.equal(status, 0, out);
@@ -49,6 +70,7 @@ const steps: Record<string, Step> = {
     await site.startDomain();
     await site.shell('kept=in-memory');
     t.match(await site.on('h1', readme('protect')), /^PROTECTED/m);
+    t.same(await site.portStates('h2'), ['forwarding', 'forwarding']);
     t.match(await site.on('h1', readme('health')), /^PROTECTED: the VM tolerates 1 host failure/);
     const page =
       'exec 3<>/dev/tcp/127.0.0.1/8470 && printf "GET / HTTP/1.0\\r\\n\\r\\n" >&3 && head -n 1 <&3';
@@ -57,6 +79,15 @@ const steps: Record<string, Step> = {
     await site.shell(`${tpm} nvdefine -Q -s 3 1; printf tpm | ${tpm} nvwrite -C o -i - 1
       printf '\\7\\0\\0\\0uefi' >${variable}; printf disk | dd ${sector} conv=sync,fsync`);
     await expectSameBoot(t, site);
+  },
+
+  async 'a connection survives a move there and back'(t, site) {
+    for (const name of ['h2', 'h1']) {
+      await site.on('h1', `falcon transfer-leader shop --to ${name}`);
+      await expectSameBoot(t, site);
+      await site.awaitProtection();
+    }
+    t.match(await site.on('h1', 'journalctl -u "falcon-taps@*"'), /cleared the tracking of \d+ connections/);
   },
 
   async "the servers' cable fails in one direction"(t, site) {
@@ -102,7 +133,12 @@ const steps: Record<string, Step> = {
       'for tap in $(ip -o link show type tun | cut -d: -f2); do ip link set $tap nomaster down; done';
     await site.onAll(`${detach}; find /dev/shm -type f -delete`);
     await expectSameBoot(t, site);
+    await site.until('h2 counts while STP blocks its tap', async () =>
+      /h2 .*link to the VM's LAN/.test((await site.attempt('h3', 'falcon health shop')).out),
+    );
+    t.match((await site.attempt('h1', 'falcon transfer-leader shop --to h2')).err, /LAN_LINK_DOWN/);
     await site.awaitProtection();
+    t.same(await site.portStates('h2'), ['forwarding', 'forwarding']);
   },
 
   async 'a rolling reboot that waits for nothing but each boot'(t, site) {

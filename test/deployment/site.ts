@@ -1,4 +1,7 @@
-/** README's deployment: two servers with libvirt and a cable between them, and a witness. Each has the package and the firewall of the manual. */
+/**
+ * README's deployment: two servers with libvirt and a cable between them, and a witness. Each is a stock Debian with the package and
+ * the firewall of the manual. h1 also filters bridged traffic as Proxmox VE does, and h2 has NetworkManager's bridge, with STP.
+ */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -18,6 +21,15 @@ import { Machines } from '../support/machines.js';
 export const hosts = ['h1', 'h2', 'h3'] as const;
 const images = '/var/lib/libvirt/images';
 const patienceMs = 300_000;
+/** README's commands run on h1, and the tests watch from h3. */
+const stock = { networkManager: ['h2'], withKeys: ['h1', 'h3'] };
+const statefulBridge = `table inet bridged {
+  chain forward {
+    type filter hook forward priority 0
+    ct state invalid drop
+    ct state established,related accept
+  }
+}`;
 
 function build(script: string, ...args: string[]): string {
   return execFileSync(join(repositoryRoot, script), args, { encoding: 'utf8' }).trim();
@@ -45,15 +57,22 @@ export class Site {
 
   static async start(t: Test): Promise<Site> {
     const deb = build('cluster/package/build', '--for-tests');
-    const site = new Site(t, await Machines.start({ names: hosts, deb, libvirt: true }));
+    const site = new Site(t, await Machines.start({ names: hosts, deb, libvirt: true, stock }));
     t.teardown(() => {
       site.keepJournals();
       return site.machines.stop();
     });
     site.machines.addCable('h1', 'h2');
     const input = codeBlock('docs/operating/requirements.md', 'Network', 'nft');
-    for (const name of hosts)
-      execFileSync('ip', ['netns', 'exec', site.machines.spaceOf(name), 'nft', '-f', '-'], { input });
+    const inside = (name: string, ...words: string[]): string[] => [
+      'netns',
+      'exec',
+      site.machines.spaceOf(name),
+      ...words,
+    ];
+    for (const name of hosts) execFileSync('ip', inside(name, 'nft', '-f', '-'), { input });
+    execFileSync('ip', inside('h1', 'sysctl', '-qw', 'net.bridge.bridge-nf-call-iptables=1'));
+    execFileSync('ip', inside('h1', 'nft', '-f', '-'), { input: statefulBridge });
     await Promise.all(['h1', 'h2'].map((name) => site.on(name, libvirtSetUp)));
     return site;
   }
@@ -126,6 +145,15 @@ export class Site {
       return said.startsWith('PROTECTED');
     };
     if (!(await waitUntil(isProtected, { timeoutMs: patienceMs, everyMs: 1000 }))) throw new Error(said);
+  }
+
+  /** The STP states of the ports of a host's bridge. */
+  async portStates(name: string): Promise<string[]> {
+    const ports = JSON.parse(await this.on(name, 'bridge -json link show')) as {
+      master: string;
+      state: string;
+    }[];
+    return ports.filter(({ master }) => master === 'br0').map(({ state }) => state);
   }
 
   async primary(): Promise<ReplicaStatus> {

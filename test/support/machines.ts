@@ -23,10 +23,14 @@ import { basename, dirname, join } from 'node:path';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
+import { StockHosts } from './stock-hosts.js';
+import type { StockOptions } from './stock-hosts.js';
 
-const bootMs = 60_000;
+/** With 30 s for STP. */
+const bootMs = 90_000;
 const stopMs = 30_000;
 const commandMs = 300_000;
+const operatorAddress = '10.88.0.100';
 
 /** Behind it the process that made the folder. */
 const folders = '/var/tmp/falcon-machines-';
@@ -50,6 +54,8 @@ export interface MachineOptions {
   readonly trixie?: Readonly<Record<string, string>>;
   /** By name, those that have an RPM instead. */
   readonly rpm?: Readonly<Record<string, string>>;
+  /** Absent: /etc/hosts lists all machines, and each has the operator's ssh key. */
+  readonly stock?: StockOptions;
 }
 
 /** Why there can be none here; null: there can. */
@@ -69,18 +75,29 @@ export class Machines {
   private readonly cabled = new Set<string>();
 
   private readonly shared: string | null;
+  private readonly stock: StockHosts | undefined;
 
-  private constructor({ names, deb, trixie = {}, rpm = {}, shared, libvirt = false }: MachineOptions) {
+  private constructor({ names, deb, trixie = {}, rpm = {}, shared, libvirt = false, stock }: MachineOptions) {
     this.names = names;
     this.shared = shared ?? null;
-    const common = layersOf('bookworm', deb, libvirt);
+    const extras = libvirt ? ['--libvirt'] : [];
+    const common = layersOf('bookworm', deb, extras);
     const layersFor = (name: string): string[] => {
-      if (name in trixie) return layersOf('trixie', trixie[name]!, libvirt);
-      return name in rpm ? layersOf('bookworm', rpm[name]!, libvirt) : common;
+      if (name in trixie) return layersOf('trixie', trixie[name]!, extras);
+      if (stock?.networkManager.includes(name))
+        return layersOf('bookworm', deb, [...extras, '--network-manager']);
+      return name in rpm ? layersOf('bookworm', rpm[name]!, extras) : common;
     };
     this.layers = new Map(names.map((name) => [name, layersFor(name)]));
     removeRemains();
     this.folder = mkdtempSync(`${folders}${process.pid}-`);
+    this.stock =
+      stock &&
+      new StockHosts(stock, {
+        folder: this.folder,
+        addresses: new Map(names.map((name) => [name, this.address(name)])),
+        nameServer: { space: this.operator, address: operatorAddress },
+      });
   }
 
   /** All of them, booted, with sshd. */
@@ -89,6 +106,7 @@ export class Machines {
     try {
       machines.makeLan();
       machines.makeKeys();
+      machines.stock?.start();
       await Promise.all(machines.names.map((name) => machines.boot(name)));
       return machines;
     } catch (error) {
@@ -124,7 +142,9 @@ export class Machines {
       const dirs = `lowerdir=${this.layers.get(name)?.join(':')},upperdir=${own}/upper,workdir=${own}/work`;
       execFileSync('mount', ['-t', 'overlay', 'overlay', '-o', dirs, root]);
       this.furnish(name);
+      this.stock?.furnish(name, root);
     }
+    this.stock?.beforeBoot(name, this.spaceOf(name));
     const console = openSync(join(own, 'console.log'), 'a');
     const words = [
       ...['--quiet', '--boot', '--register=no', '--keep-unit', '--capability=all', '--private-users=no'],
@@ -225,6 +245,7 @@ export class Machines {
   }
 
   async stop(): Promise<void> {
+    this.stock?.stop();
     await Promise.all(this.names.map((name) => this.end(name, 'SIGKILL')));
     for (const name of this.names)
       if (isMounted(this.root(name))) spawnSync('umount', ['-l', this.root(name)]);
@@ -253,7 +274,7 @@ export class Machines {
         lan,
         `link add p${i} type veth peer name eth0 netns ${space}\nlink set p${i} master lan0\nlink set p${i} up\n`,
       );
-      const address = name === 'op' ? '10.88.0.100' : this.address(name);
+      const address = name === 'op' ? operatorAddress : this.address(name);
       lines(
         space,
         `link set lo up\nlink add br0 type bridge forward_delay 0 mcast_snooping 0\nlink set eth0 master br0\n` +
@@ -299,17 +320,13 @@ export class Machines {
   }
 }
 
-function layersOf(release: string, deb: string | null, libvirt: boolean): string[] {
+function layersOf(release: string, deb: string | null, extras: readonly string[]): string[] {
   const builder = join(repositoryRoot, 'test/machines/root');
-  const printed = execFileSync(
-    builder,
-    ['--release', release, ...(libvirt ? ['--libvirt'] : []), ...(deb === null ? [] : [deb])],
-    {
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'inherit'],
-      timeout: 2 * commandMs,
-    },
-  );
+  const printed = execFileSync(builder, ['--release', release, ...extras, ...(deb === null ? [] : [deb])], {
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
+    timeout: 2 * commandMs,
+  });
   return printed.trim().split('\n');
 }
 
