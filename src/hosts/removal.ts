@@ -19,7 +19,7 @@ import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 const replicaFiles = [
   'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse|disk-history',
   'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
-  '(disks|disk-identity|remembered|cluster-record|checked-paths|handover|backup-(targets|history))\\.json',
+  '(disks|disk-identity|remembered|cluster-record|checked-paths|handover|lan|backup-(targets|history))\\.json',
   '(admin|vm|qmp|qemu|ready|vnc|tty|in)\\.sock',
   '(falcond|qemu)\\.pid|(falcond|qemu|console)\\.log|events\\.jsonl',
   'core\\.unused|core-\\d{8}T\\d{6}|\\.falcon-[\\w-]+',
