@@ -1,5 +1,5 @@
 /** Reads what the guest sees from the command line that libvirt makes for a domain, and lists what Falcon cannot continue. */
-import { deviceObjections, sectionObjections, smbiosObjections } from '../lib/domain.js';
+import { deviceObjections, sectionObjections, smbiosObjections, typedSetting } from '../lib/domain.js';
 import type { DomainMachine, Section, Settings } from '../lib/domain.js';
 
 /** Without what Falcon does not support. */
@@ -23,7 +23,7 @@ const origins: Readonly<Record<string, string>> = {
 
 /** They concern the host, or are read from the XML. */
 const ignoredOptions = [
-  'name S overcommit no-user-config nodefaults mon no-shutdown no-reboot sandbox msg add-fd run-with async-teardown compat',
+  'name S overcommit no-user-config nodefaults mon no-shutdown no-reboot sandbox msg add-fd run-with async-teardown compat realtime',
   'chardev tpmdev netdev audiodev spice vnc display k action watchdog-action boot uuid kernel initrd append',
 ].flatMap((line) => line.split(' '));
 const ignoredObjects =
@@ -61,7 +61,13 @@ export function parseOption(text: string): { readonly head: string; readonly ent
   return { head, entries: parts.map((part) => /^([^=]*)=?(.*)$/s.exec(part)!.slice(1) as Entry) };
 }
 
-/** null: it is in the old syntax, which only `<qemu:commandline>` brings. */
+/** From `-device DRIVER,NAME=VALUE`, with the types that the same device has in JSON. */
+export function deviceOf(driver: string, entries: readonly Entry[]): Settings {
+  const settings = entries.map(([name, text]) => [name, typedSetting(driver, name, text)] as const);
+  return { driver, ...Object.fromEntries(settings) };
+}
+
+/** null: it is in the `NAME=VALUE` syntax. */
 function parseJson(text: string): Settings | null {
   try {
     // A number would lose some of its 64 bits.
@@ -91,6 +97,8 @@ class Reader {
   readonly smbios: Settings[] = [];
   readonly flash: string[] = [];
   readonly unsupported: string[] = [];
+  /** Of the first device. libvirt writes JSON only for QEMU 7.0 and later; beside that, `NAME=VALUE` is from `<qemu:commandline>`. */
+  private writesJson: boolean | undefined;
   private readonly originOf: OriginOf;
   private readonly places: Readonly<Record<string, string>>;
 
@@ -106,9 +114,10 @@ class Reader {
     switch (option) {
       case 'machine':
         this.machineType = head || this.machineType;
+        this.accelerator = settings['accel'] ?? this.accelerator;
         return this.add(
           'machine',
-          without(settings, 'dump-guest-core', 'mem-merge', 'memory-backend', 'pflash0', 'pflash1'),
+          without(settings, 'accel', 'dump-guest-core', 'mem-merge', 'memory-backend', 'pflash0', 'pflash1'),
         );
       case 'no-hpet':
         return this.add('machine', { hpet: 'off' });
@@ -139,7 +148,7 @@ class Reader {
       case 'm':
         return 'slots' in settings ? this.refuse(option, value) : undefined;
       case 'object':
-        return ignoredObjects.test(String(parseJson(value)?.['qom-type']))
+        return ignoredObjects.test(String(parseJson(value)?.['qom-type'] ?? head))
           ? undefined
           : this.refuse(option, value);
       case 'device':
@@ -191,10 +200,17 @@ class Reader {
   }
 
   private addDevice(text: string): void {
-    const given = parseJson(text);
-    if (given === null) return this.refuse('device', text);
+    const json = parseJson(text);
+    this.writesJson ??= json !== null;
+    if (json === null && this.writesJson) return this.refuse('device', text);
+    const { head, entries } = parseOption(text);
+    const given = json ?? deviceOf(head, entries);
     const driver = String(given['driver']);
-    const { name, settings } = this.originOf(given) ?? { name: `QEMU's device ${driver}`, settings: {} };
+    const origin = this.originOf(given);
+    // Falcon could not give it a back end.
+    if (json === null && origin === null && ('drive' in given || 'netdev' in given))
+      return this.refuse('device', text);
+    const { name, settings } = origin ?? { name: `QEMU's device ${driver}`, settings: {} };
     if (deviceObjections({ driver }).length > 0) this.unsupported.push(name);
     else
       this.devices.push(

@@ -1,7 +1,6 @@
 /** Reads the output of `qm showcmd`. It is put into libvirt's spelling, and the reader of `falcon protect` reports all that it does not know. */
-import { typedSetting } from '../lib/domain.js';
 import type { Settings } from '../lib/domain.js';
-import { optionsOfLine, parseOption, readOptions } from './libvirt-command-line.js';
+import { deviceOf, optionsOfLine, parseOption, readOptions } from './libvirt-command-line.js';
 import type { CommandLine, Entry } from './libvirt-command-line.js';
 import { refuse } from './refusal.js';
 
@@ -76,9 +75,9 @@ function translateObject(value: string, head: string): Entry[] {
 function translateDevice(head: string, entries: readonly Entry[]): Entry[] {
   if (ignoredDevices.test(head)) return [];
   const driver = head === 'virtio-serial' ? 'virtio-serial-pci' : head;
-  const settings = entries.map(([name, text]) => {
-    const value = name === 'bus' ? (boardBuses[text] ?? text) : typedSetting(driver, name, text);
-    return [name, value] as const;
-  });
-  return [['device', JSON.stringify({ driver, ...Object.fromEntries(settings) })]];
+  const settings = entries.map(([name, text]): Entry => [
+    name,
+    name === 'bus' ? (boardBuses[text] ?? text) : text,
+  ]);
+  return [['device', JSON.stringify(deviceOf(driver, settings))]];
 }

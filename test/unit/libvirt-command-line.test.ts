@@ -26,6 +26,37 @@ void t.test("a device keeps what the guest sees, and loses the domain's back end
   t.same([line.machine, line.cpuModel, line.cpu], [{ usb: 'off', hpet: 'off' }, 'host', {}]);
 });
 
+void t.test("libvirt 8.0's NAME=VALUE devices are read as their JSON is", async (t) => {
+  const devices = [
+    [
+      'pcie-root-port,port=16,chassis=1,multifunction=on,addr=0x2',
+      { port: 16, chassis: 1, multifunction: true, addr: '0x2' },
+    ],
+    ['usb-tablet,bus=usb.0,port=1', { bus: 'usb.0', port: '1' }],
+    [
+      'scsi-hd,drive=libvirt-1-format,serial=007,wwn=5764824127192592813,write-cache=on',
+      { serial: '007', wwn: '5764824127192592813', 'write-cache': 'on' },
+    ],
+    [
+      'qxl-vga,ram_size=67108864,vram64_size_mb=0,vgamem_mb=16',
+      { ram_size: 67108864, vram64_size_mb: 0, vgamem_mb: 16 },
+    ],
+    ['e1000e,netdev=hostnet0,romfile=', { romfile: '' }],
+    ['vmcoreinfo', {}],
+  ] as const;
+  const words = `${base} -object rng-random,id=objrng0 ${devices.map(([text]) => `-device ${text}`).join(' ')}`;
+  const line = readCommandLine(words, () => ({ name: 'it', settings: {} }));
+  t.same(line.unsupported, []);
+  t.strictSame(
+    line.devices,
+    devices.map(([text, settings]) => ({ driver: text.split(',')[0], ...settings })),
+  );
+  t.match(read('-device loader,file=/etc/shadow -device e1000,netdev=own'), {
+    devices: { length: 0 },
+    unsupported: [/loader/, /netdev=own/],
+  });
+});
+
 void t.test('anything else is listed and left out', async (t) => {
   const cases = [
     [device({ driver: 'vfio-pci', host: '0000:01:00.0' }), /vfio-pci/],
