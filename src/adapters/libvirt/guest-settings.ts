@@ -46,7 +46,7 @@ const diskTuning =
 const loopback = /^(127\.0\.0\.1|::1)$/;
 
 const devices: Record<string, Rule> = {
-  emulator: { text: /^\/usr\/bin\/(qemu-system-x86_64|kvm)$/ },
+  emulator: { text: /^\/usr\/(bin\/(qemu-system-x86_64|kvm)|libexec\/qemu-kvm)$/ },
   disk: device(
     { type: /^(file|block)$/, device: /^(disk|cdrom)$/, model: word },
     {

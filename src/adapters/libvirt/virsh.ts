@@ -10,7 +10,7 @@ import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors
 import { syncDirectory } from '../../lib/forced-file.js';
 import { userOf } from '../../lib/processes.js';
 import { quoted } from '../../lib/shell.js';
-import { withoutUnusedFeatures } from './domain-xml.js';
+import { DomainXml, withoutUnusedFeatures } from './domain-xml.js';
 
 export type DomainState = 'running' | 'paused' | 'starting' | 'off';
 
@@ -24,7 +24,7 @@ export interface DomainInfo {
 interface Call {
   readonly input?: string;
   /** Becomes descriptor 3. */
-  readonly passed?: Socket;
+  readonly passed?: Socket | number;
   /** 0: no limit. */
   readonly timeoutMs?: number;
 }
@@ -62,7 +62,11 @@ export class Libvirt {
       const fail = (why: string): void =>
         reject(new FalconError('LIBVIRT_FAILED', `virsh ${args[0]?.split(' ')[0]}: ${why}`));
       child.once('error', (error) =>
-        fail(errnoOf(error) === 'ENOENT' ? 'install the package libvirt-clients' : messageOf(error)),
+        fail(
+          errnoOf(error) === 'ENOENT'
+            ? 'install the package libvirt-clients, or libvirt-client on RHEL'
+            : messageOf(error),
+        ),
       );
       child.once('close', (code, signal) => {
         if (code === 0) return resolve(Buffer.concat(out).toString().trim());
@@ -130,6 +134,13 @@ export class Libvirt {
     return daemon === undefined ? path : `/proc/${daemon}/root${path}`;
   }
 
+  /** The full name of a machine type or its alias. `emulator` null: libvirt's default. Errors: LIBVIRT_FAILED, also if QEMU lacks it. */
+  async machineType(name: string, emulator: string | null): Promise<string> {
+    const which = emulator === null ? ['--arch', 'x86_64'] : ['--emulatorbin', emulator];
+    const capabilities = await this.run(['domcapabilities', ...which, '--machine', name]);
+    return new DomainXml(capabilities).find('machine')?.textContent ?? name;
+  }
+
   /** The command line that this libvirt would start such a domain with, quoted for a shell. */
   commandLine(xml: string): Promise<string> {
     return this.run(['domxml-to-native', 'qemu-argv', '--xml', standardInput], { input: xml });
@@ -195,7 +206,7 @@ export class Domain {
   }
 
   /** A command of its QEMU's monitor. Errors: LIBVIRT_FAILED, QMP_FAILED. */
-  async execute(command: string, args: object = {}, passed?: Socket): Promise<unknown> {
+  async execute(command: string, args: object = {}, passed?: Socket | number): Promise<unknown> {
     const request = JSON.stringify({ execute: command, arguments: args });
     const words = ['qemu-monitor-command', '--domain', this.id];
     const text = await (passed === undefined

@@ -10,17 +10,22 @@ import type { CommandLine } from '../../import/libvirt-command-line.js';
 import { queuesOf } from '../../lib/domain.js';
 import type { Settings } from '../../lib/domain.js';
 import { nameOf } from './fit-domain.js';
+import { fitMachineType } from './host-machine.js';
 
 /** Errors: LIBVIRT_FAILED. */
 export async function machineOf(libvirt: Libvirt, xml: DomainXml): Promise<CommandLine> {
-  const text = await libvirt.commandLine(xml.withoutImages().withoutNetworks().toString());
-  return readCommandLine(text, (device) => {
+  const asked = xml.withoutImages().withoutNetworks();
+  // The devices depend on the chipset, and not on the type's version.
+  const substitute = await fitMachineType(libvirt, asked);
+  const text = await libvirt.commandLine(asked.toString());
+  const line = readCommandLine(text, (device) => {
     const element = elementOf(xml, device);
     if (element === undefined) return null;
     if (element.tagName !== 'interface') return { name: nameOf(element), settings: {} };
     const virtio = device['driver'] === 'virtio-net-pci' && virtioSettings(element);
     return { name: nameOf(element), settings: { ...placeOf(xml, element), ...romOf(element), ...virtio } };
   });
+  return substitute === null ? line : { ...line, machineType: substitute.from };
 }
 
 function elementOf(xml: DomainXml, { id, mac }: Settings): Element | undefined {
