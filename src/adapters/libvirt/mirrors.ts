@@ -1,18 +1,19 @@
 /**
  * Keeps raw images equal to a running domain's disks. The domain stays on its own, so giving up costs nothing.
  *
- * QEMU reaches each image by NBD over a passed socket: neither its user nor its AppArmor profile may touch Falcon's files.
+ * QEMU reaches each image by NBD (domain-sockets.ts): neither its user nor its AppArmor profile may touch Falcon's files.
  */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
-import type { Socket } from 'node:net';
 import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { readPidFile, signal } from '../../lib/processes.js';
 import { sleep } from '../../lib/time.js';
+import { giveToQemu, privateSocketOf } from './domain-sockets.js';
 import { waitFor } from './migration.js';
 import type { Report } from './migration.js';
 import type { Domain } from './virsh.js';
@@ -58,33 +59,60 @@ export async function startMirror(
   index: number,
 ): Promise<void> {
   const id = mirrorId(index);
-  const socket = await serveImage(path);
-  await domain.execute('getfd', { fdname }, socket).finally(() => socket.destroy());
-  const server = { type: 'fd', str: fdname };
-  await domain.execute('blockdev-add', { driver: 'nbd', 'node-name': id, discard: 'unmap', server });
+  await attachImage(domain, path, id);
   await domain.execute('blockdev-mirror', {
     ...{ 'job-id': id, device: node, target: id, sync: 'full' },
     ...{ 'copy-mode': 'write-blocking', 'auto-dismiss': false },
   });
 }
 
-/** The server ends with this connection. Errors: MIGRATION_FAILED. */
-async function serveImage(path: string): Promise<Socket> {
+/** As the block node `id`. Its server ends with QEMU's connection. Errors: MIGRATION_FAILED, LIBVIRT_FAILED, QMP_FAILED. */
+async function attachImage(domain: Domain, path: string, id: string): Promise<void> {
+  const add = (server: object): Promise<unknown> =>
+    domain.execute('blockdev-add', { driver: 'nbd', 'node-name': id, discard: 'unmap', server });
+  const named = await privateSocketOf(domain);
   const directory = mkdtempSync('/dev/shm/falcon-nbd-');
-  const address = join(directory, 'socket');
+  const [address, pidFile] = [named?.path ?? join(directory, 'socket'), join(directory, 'pid')];
+  try {
+    serveImage(path, address, pidFile);
+    if (named === null) {
+      // The server speaks first, and that is for QEMU to read.
+      const socket = connect(address).pause();
+      await once(socket, 'connect');
+      await domain.execute('getfd', { fdname }, socket).finally(() => socket.destroy());
+      await add({ type: 'fd', str: fdname });
+    } else {
+      giveToQemu(named);
+      await add({ type: 'unix', path: named.forQemu });
+    }
+  } catch (error) {
+    // It would wait for its first client for ever.
+    const pid = readPidFile(pidFile);
+    if (pid !== null) signal(pid, 'SIGTERM');
+    throw error;
+  } finally {
+    rmSync(address, { force: true });
+    rmSync(directory, { recursive: true, force: true });
+  }
+}
+
+/** Errors: MIGRATION_FAILED. */
+function serveImage(path: string, address: string, pidFile: string): void {
   // Falcon's QEMU has the image open already, and writes nothing until the guest has arrived.
   const image = `driver=raw,file.locking=off,file.filename=${path.replaceAll(',', ',,')}`;
-  const options = ['--fork', '--socket', address, '--discard=unmap', '--detect-zeroes=unmap'];
+  const options = [
+    '--fork',
+    '--pid-file',
+    pidFile,
+    '--socket',
+    address,
+    '--discard=unmap',
+    '--detect-zeroes=unmap',
+  ];
   try {
     execFileSync('qemu-nbd', [...options, '--image-opts', image], { stdio: ['ignore', 'ignore', 'pipe'] });
-    // The server speaks first, and that is for QEMU to read.
-    const socket = connect(address).pause();
-    await once(socket, 'connect');
-    return socket;
   } catch (error) {
     throw new FalconError('MIGRATION_FAILED', `qemu-nbd: ${messageOf(error)}`, { cause: error });
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

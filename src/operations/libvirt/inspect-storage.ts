@@ -1,6 +1,7 @@
 /** Finds the data of a domain's drives, and what of it cannot be copied. Nothing here changes the domain. */
 import { statSync } from 'node:fs';
 
+import { whyNoSockets } from '../../adapters/libvirt/domain-sockets.js';
 import {
   aliasOf,
   attributeOf,
@@ -71,6 +72,12 @@ export async function inspectStorage(domain: Domain, xml: DomainXml, findings: F
       );
     disks.push({ target, label, sizeMiB, from });
   }
+  const unreachable = disks.some(({ from }) => 'node' in from) ? await whyNoSockets(domain) : null;
+  if (unreachable !== null)
+    findings.obstacles.push({
+      what: unreachable,
+      remedy: findings.reboots ? 'upgrade libvirt, or move the disks into files' : byReboot,
+    });
   const media = new Map<string, string>();
   for (const cdrom of xml.cdroms.filter((one) => sourceOf(one) !== '')) {
     const path = await pathOf(domain, cdrom);

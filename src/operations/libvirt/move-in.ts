@@ -1,10 +1,9 @@
 /** Moves a running domain's disks and guest into the replica that waits for them, and takes that back. */
 import { existsSync, readFileSync } from 'node:fs';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
-import { once } from 'node:events';
 import { join } from 'node:path';
 
+import { openMigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
+import type { MigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
 import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import { awaitMigration, endMigration, runState, startMigration } from '../../adapters/libvirt/migration.js';
 import type { Report } from '../../adapters/libvirt/migration.js';
@@ -47,17 +46,19 @@ export async function moveIn(
   await awaitReplicaPorts(cluster.config, report);
   await unplug(domain, redirections);
   const { pid } = (await statusOf(cluster, node.name)).guest;
+  let channel: MigrationChannel | undefined;
   try {
-    const socket = await connected(paths.incomingSocket);
-    await domain.execute('getfd', { fdname: 'falcon' }, socket).finally(() => socket.destroy());
+    channel = await openMigrationChannel(domain, paths.incomingSocket);
     // Without a return path the migration completes even if the guest cannot be loaded.
-    await startMigration(domain, 'fd:falcon', ['auto-converge', 'return-path', 'pause-before-switchover']);
+    await startMigration(domain, channel.uri, ['auto-converge', 'return-path', 'pause-before-switchover']);
     await awaitMigration(domain, 'pre-switchover', report);
     await completeMirrors(domain, disks.length);
     await domain.execute('migrate-continue', { state: 'pre-switchover' });
     await awaitMigration(domain, 'completed', report);
   } catch (error) {
     throw withQemusReason(error, paths);
+  } finally {
+    channel?.close();
   }
   for (const name of nics) await domain.execute('set_link', { name, up: false });
   return pid;
@@ -97,14 +98,6 @@ async function awaitQemu(cluster: OpenCluster, paths: NodePaths, report: Report)
       'MIGRATION_FAILED',
       `${name} has not started its QEMU; do the hosts reach each other?`,
     );
-}
-
-async function connected(path: string): Promise<Socket> {
-  const socket = connect(path);
-  await once(socket, 'connect').catch((error: Error) => {
-    throw new FalconError('MIGRATION_FAILED', `Falcon's QEMU does not listen: ${error.message}`);
-  });
-  return socket;
 }
 
 /** The source only learns that its connection has ended, and the cluster's logs are about to be removed. */
