@@ -3,6 +3,7 @@ import { unescape } from 'node:querystring';
 
 import { queuesOf } from '../lib/domain.js';
 import type { Settings } from '../lib/domain.js';
+import { isNewer } from '../lib/machine-types.js';
 import type { Differences } from './differences.js';
 import { isOn } from './proxmox-config.js';
 import type { Properties, ProxmoxConfig } from './proxmox-config.js';
@@ -24,10 +25,13 @@ export class ProxmoxDevices {
   replacedDisplay: string | null = null;
   private readonly isQ35: boolean;
   private readonly scsi: string;
+  private readonly version: string | null;
   private readonly differences: Differences;
 
-  constructor(config: ProxmoxConfig, isQ35: boolean, differences: Differences) {
+  /** `version`: of the machine type; null: it follows the host's QEMU. */
+  constructor(config: ProxmoxConfig, isQ35: boolean, version: string | null, differences: Differences) {
     this.isQ35 = isQ35;
+    this.version = version;
     this.scsi = config.get('scsihw').main() ?? 'lsi';
     this.differences = differences;
     this.all.push(...(isQ35 ? q35Board() : i440fxBoard(this.scsi === 'virtio-scsi-single')));
@@ -49,7 +53,7 @@ export class ProxmoxDevices {
     this.all.push({
       ...{ ...place, id: drive.key, ...more, ...Object.fromEntries(identity) },
       // QEMU identifies a disk without a serial by the name of its back end.
-      ...(isScsi && drive.get('serial') === undefined && { device_id: `drive-${drive.key}` }),
+      ...(isScsi && !this.isKnownBySerial(drive) && { device_id: `drive-${drive.key}` }),
       ...(isSsd && { rotation_rate: 1 }),
     });
     return isVirtio ? 'virtio-blk' : isScsi ? 'virtio-scsi' : 'sata';
@@ -63,6 +67,16 @@ export class ProxmoxDevices {
     if (model !== 'virtio') return void this.all.push({ driver: model, ...place });
     const queues = queuesOf(wholeNumber(nic.get('queues') ?? '1', `queues of ${id}`));
     this.all.push({ driver: 'virtio-net-pci', ...place, rx_queue_size: 1024, host_mtu: mtu, ...queues });
+  }
+
+  /** From machine version 10.0 on, Proxmox VE sets the identifier of every SCSI disk itself. */
+  private isKnownBySerial(drive: Properties): boolean {
+    if (drive.get('serial') === undefined) return false;
+    if (this.version !== null) return isNewer('10.0', this.version);
+    this.differences.assumed(
+      `${drive.key} has the identifier drive-${drive.key} in /dev/disk/by-id, as since Proxmox VE 9; before, it was its serial`,
+    );
+    return false;
   }
 
   private placeOf({ key, index }: Properties, kind: 'hd' | 'cd'): Settings {
@@ -79,7 +93,9 @@ export class ProxmoxDevices {
     if (bus === 'sata')
       return { driver: `ide-${kind}`, bus: `${this.controller('ahci', 'ahci0', at(0, 7))}.${index}` };
     if (!this.scsi.startsWith('virtio')) {
-      this.differences.changed(`${key}: the ${this.scsi} controller becomes SATA`);
+      this.differences.changed(
+        `${key}: the ${this.scsi} controller becomes SATA, with another identifier in /dev/disk/by-id`,
+      );
       const port = this.all.filter(({ id }) => /^scsi\d/.test(String(id))).length;
       const number = Math.floor(port / ahciPorts);
       return {

@@ -22,6 +22,20 @@ export function windowsVersionOf(config: ProxmoxConfig): number {
   return windowsVersions[config.get('ostype').main() ?? ''] ?? 0;
 }
 
+/** Proxmox VE pins the machine of a Windows VM by its age. */
+function windowsMachineVersion(config: ProxmoxConfig): string {
+  const created = config.get('meta').get('creation-qemu') ?? '0.0';
+  return isNewer(created, '9.0') ? created : '5.1';
+}
+
+/** null: the machine follows the host's QEMU. With `line` that makes no difference, since it has the devices. */
+export function machineVersionIn(config: ProxmoxConfig, line: CommandLine | null): string | null {
+  const type = line?.machineType ?? config.get('machine').main('type') ?? '';
+  const version = /^pc(?:-q35|-i440fx)?-(\d+\.\d+)/.exec(type)?.[1];
+  if (version !== undefined || line !== null) return version ?? qemuSeries.newer;
+  return windowsVersionOf(config) > 0 ? windowsMachineVersion(config) : null;
+}
+
 /** `given`: like `q35` or `pc-i440fx-9.2+pve1`. One without a version follows the host's QEMU, so any version suits it. */
 function machineTypeOf(given: string, differences: Differences): string {
   const version = /^pc(?:-q35|-i440fx)?-(\d+\.\d+)/.exec(given)?.[1];
@@ -61,7 +75,7 @@ export function assumeDerived(config: ProxmoxConfig, differences: Differences): 
   const pinned = assume(
     'Proxmox VE pins the machine type of this Windows VM by its age',
     windows > 0 && !isPinned,
-    `pc-${given === 'q35' ? 'q35' : 'i440fx'}-${isNewer(created, '9.0') ? created : '5.1'}`,
+    `pc-${given === 'q35' ? 'q35' : 'i440fx'}-${windowsMachineVersion(config)}`,
   );
   const machineType = machineTypeOf(pinned ?? given, differences);
   const isBios = value('bios') !== 'ovmf';

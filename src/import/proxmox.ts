@@ -11,7 +11,13 @@ import type { CommandLine } from './libvirt-command-line.js';
 import { isOn } from './proxmox-config.js';
 import type { Properties, ProxmoxConfig } from './proxmox-config.js';
 import { ProxmoxDevices, q35Board } from './proxmox-devices.js';
-import { assumeDerived, derivedFrom, devicesFrom, windowsVersionOf } from './proxmox-machine.js';
+import {
+  assumeDerived,
+  derivedFrom,
+  devicesFrom,
+  machineVersionIn,
+  windowsVersionOf,
+} from './proxmox-machine.js';
 import { refuse } from './refusal.js';
 import { vmOfImages } from './source-vm.js';
 import type { DiskFile, SourceDisk, SourceVm } from './source-vm.js';
@@ -74,7 +80,7 @@ export function readProxmox(
   if (config.has('vmstate') || config.has('lock'))
     refuse('the VM is hibernated or locked; shut it down first');
   const isQ35 = (value('machine', 'type') ?? 'pc').includes('q35');
-  const devices = new ProxmoxDevices(config, isQ35, differences);
+  const devices = new ProxmoxDevices(config, isQ35, machineVersionIn(config, line), differences);
   const reading = { config, find, differences, devices, line, bridges };
   const cpuModel = readCpu(value('cpu', 'cputype') ?? 'kvm64', differences);
   const derived =

@@ -114,6 +114,7 @@ t.test('a domain keeps its hardware, and what Falcon lacks is replaced and liste
   t.ok(readFileSync(join(directory, 'h1/disks/disk0.raw')).equals(readFileSync(join(place, 'nested'))));
   const listed = [
     /hda: ide becomes SATA/,
+    /hda gets another identifier in \/dev\/disk\/by-id/,
     /pc-q35-9.0 becomes/,
     /e1000 becomes e1000e/,
     /NIC 2 moves/,

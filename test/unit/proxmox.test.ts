@@ -21,6 +21,17 @@ function read(text: string, surroundings: Surroundings = {}): ProxmoxVm & { read
   };
 }
 
+void t.test('a SCSI disk with a serial keeps the identifier that its machine version gives it', async (t) => {
+  const identify = (more: string): unknown[] => {
+    const { machine, notes } = read(`${least}scsihw: virtio-scsi-pci\nscsi0: local:b,serial=DATA01\n${more}`);
+    return [machine.devices.find(({ id }) => id === 'scsi0')!['device_id'], notes.join().includes('by-id')];
+  };
+  t.same(identify('machine: pc-q35-10.0+pve1'), ['drive-scsi0', false]);
+  t.same(identify('machine: pc-q35-9.2'), [undefined, false]);
+  t.same(identify('ostype: win11\nmeta: creation-qemu=8.1.2'), [undefined, false]);
+  t.same(identify('machine: q35'), ['drive-scsi0', true]);
+});
+
 void t.test('devices keep their addresses, and the rest is listed', async (t) => {
   const { source, machine, ports, notes } = read(
     `# a note\r\n${least}net7: model=e1000,macaddr=BC:24:11:00:00:02,bridge=vmbr1,firewall=1\r

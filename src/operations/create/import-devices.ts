@@ -45,7 +45,13 @@ export function fitDisk(
   if (own === undefined && choices.diskBus === null)
     differences.changed(`disk ${disk.name}: ${disk.bus} becomes SATA (--disk-bus chooses another)`);
   const bus = choices.diskBus ?? own ?? 'sata';
-  if (disk.serial === null || disk.serial === '') return { bus };
+  const hasSerial = disk.serial !== null && disk.serial !== '';
+  // The identifier has the bus and the serial. The old hypervisor has made one up for all but virtio-blk.
+  if (hasSerial ? bus !== disk.bus : disk.bus !== 'virtio-blk')
+    differences.changed(
+      `disk ${disk.name} gets another identifier in /dev/disk/by-id; mounts by UUID or label are not affected`,
+    );
+  if (!hasSerial) return { bus };
   const serial = disk.serial.replaceAll(/[^\x20-\x7e]/g, '_').slice(0, bounds.diskSerialMaxChars);
   if (serial !== disk.serial)
     differences.changed(`disk ${disk.name}: serial ${disk.serial} becomes ${serial}`);
