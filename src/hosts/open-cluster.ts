@@ -3,7 +3,14 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { CallOptions } from '../api/admin/client.js';
-import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/directory/cluster.js';
+import {
+  keepLastGood,
+  lastGoodConfig,
+  nodeNamed,
+  openLastGood,
+  openPlace,
+} from '../api/directory/cluster.js';
+import { newlyIgnored } from '../api/config/ignored-settings.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
@@ -32,7 +39,10 @@ export function openCluster(directory: string): OpenCluster {
 /** For observing and stopping, which must survive a typo in falcon.json. Errors: those of openLastGood. */
 export function openDespiteTypo(directory: string): OpenCluster {
   const place = openLastGood(directory);
-  if (place.configError === undefined) keepLastGood(place);
+  const before = lastGoodConfig(place.directory);
+  // An edit that `reload` refuses must not come to count as the stored configuration.
+  const isRefused = before !== null && newlyIgnored(place.config, before).length > 0;
+  if (place.configError === undefined && !isRefused) keepLastGood(place);
   return withHosts(place);
 }
 

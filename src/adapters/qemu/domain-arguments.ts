@@ -20,7 +20,7 @@ export function optionsOf(settings: Settings): string {
 export function domainDeviceArguments(domain: DomainMachine, devices: Devices, readyPort: string): string[] {
   const console = domain.devices.find(({ driver }) => driver === 'isa-serial');
   const ready = domain.devices.find(({ name }) => name === readyPort);
-  const attached = devicesOf(domain, devices.macs).flatMap((device, index) => {
+  const attached = inBootOrder(devicesOf(domain, devices.macs), devices).flatMap((device, index) => {
     const chardev = device === console ? 'console' : device === ready ? 'ready' : null;
     const backend =
       chardev === null
@@ -36,6 +36,20 @@ export function domainDeviceArguments(domain: DomainMachine, devices: Devices, r
     ...attached,
     ...(domain.devices.some(isDisplay) ? vncArguments(devices) : []),
   ];
+}
+
+/** An empty `bootOrder` keeps the domain's own. */
+function inBootOrder(all: readonly Settings[], { hardware }: Devices): readonly Settings[] {
+  const order = hardware?.bootOrder ?? [];
+  if (order.length === 0) return all;
+  return all.map((device) => {
+    const rest = Object.fromEntries(Object.entries(device).filter(([name]) => name !== 'bootindex'));
+    const position = String(device['driver']).startsWith('tpm-')
+      ? -1
+      : order.indexOf(String(device['drive']));
+    // Index 0 belongs to a kernel that is booted directly.
+    return position < 0 ? rest : { ...rest, bootindex: position + 1 };
+  });
 }
 
 export function chipsetArguments(domain: DomainMachine): string[] {

@@ -130,7 +130,7 @@ export function spawnQemu(
   }
 }
 
-function commandOf(options: QemuOptions): string[] {
+export function commandOf(options: QemuOptions): string[] {
   const args = qemuArguments({
     ...options,
     // Its name may be a link to the daemon's descriptor, which a confined process cannot follow.

@@ -50,7 +50,9 @@ export const hardwareSchema = z.strictObject({
     .array(driveName)
     .max(bounds.guestDisksMax + bounds.guestCdromsMax)
     .default([])
-    .describe('Names of disks and CD-ROM drives, in the order in which the firmware tries them.'),
+    .describe(
+      'Names of disks and CD-ROM drives, in the order in which the firmware tries them. Empty: the disks first, or the order of `vm.domain`.',
+    ),
   cdroms: z.array(cdromSchema).max(bounds.guestCdromsMax).default([]).describe('CD-ROM drives.'),
   nicModels: z
     .array(z.enum(nicModels))

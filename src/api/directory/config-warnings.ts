@@ -4,8 +4,9 @@ import { join } from 'node:path';
 
 import { changesOf } from '../config/config-changes.js';
 import type { ClusterConfig } from '../config/config.js';
+import { describeIgnored, refuseIgnored, valueAt } from '../config/ignored-settings.js';
 import { weakSettingsOf } from '../config/weak-settings.js';
-import { isRecord } from '../schema.js';
+import { lastGoodConfig } from './cluster.js';
 
 /** What a field means that stays absent in a parsed configuration. */
 const absentValues: Readonly<Record<string, string>> = {
@@ -14,12 +15,16 @@ const absentValues: Readonly<Record<string, string>> = {
   'vm.onPoweroff': 'restart',
 };
 
-/** `config`: of DIR/falcon.json. `earlier`: the configurations that it replaces, as far as they are known. */
+/**
+ * `config`: of DIR/falcon.json. `earlier`: the configurations that it replaces, as far as they are known. Errors: CONFIG_INVALID
+ * for an edit that would have no effect.
+ */
 export function configWarnings(
   directory: string,
   config: ClusterConfig,
   earlier: readonly ClusterConfig[],
 ): string[] {
+  refuseIgnored(config, lastGoodConfig(directory));
   const file: unknown = JSON.parse(readFileSync(join(directory, 'falcon.json'), 'utf8'));
   const removals = earlier.flatMap((before) =>
     changesOf(before, config).flatMap(({ path }) => {
@@ -28,18 +33,12 @@ export function configWarnings(
       return [`${path} is absent, so it changes from ${was} to ${is}`];
     }),
   );
-  return [...new Set(removals), ...weakSettingsOf(config)].map((text) => `warning: ${text}`);
+  return [...new Set(removals), ...describeIgnored(config), ...weakSettingsOf(config)].map(
+    (text) => `warning: ${text}`,
+  );
 }
 
 function shown(config: ClusterConfig, path: string): string {
   const value = valueAt(config, path) ?? absentValues[path] ?? 'its default';
   return typeof value === 'string' ? value : JSON.stringify(value);
-}
-
-/** `path`: like `nodes[1].bridges`. */
-function valueAt(root: unknown, path: string): unknown {
-  let value = root;
-  for (const key of path.match(/\w+/g) ?? [])
-    value = Array.isArray(value) ? value[Number(key)] : isRecord(value) ? value[key] : undefined;
-  return value;
 }

@@ -17,9 +17,9 @@ export const configCheck: Command = {
   run(directory, _options, output) {
     const config = loadConfig(directory);
     const { cluster, nodes } = config;
+    const warnings = configWarnings(directory, config, [lastGoodConfig(directory) ?? config]);
     output.out(`${join(directory, 'falcon.json')} is right: ${cluster}, ${nodes.length} nodes`);
-    const before = lastGoodConfig(directory) ?? config;
-    for (const warning of configWarnings(directory, config, [before])) output.say(warning);
+    for (const warning of warnings) output.say(warning);
     if (predatesAddressFilter(directory))
       output.say(
         'warning: it predates the source address filter. falcon up sets vm.moreAddresses to null (no filter) when it starts the cluster; set it to [] to filter',

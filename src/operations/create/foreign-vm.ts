@@ -32,6 +32,7 @@ export function foreignVm(
     hardware: newHardware('bios', {
       machine: domain.machineType.includes('q35') ? 'q35' : 'i440fx',
       display: domain.devices.some(isDisplay) ? 'vga' : 'none',
+      rng: domain.devices.some(({ driver }) => driver === 'virtio-rng-pci'),
       // Only virtio has offloads.
       nicModels: nics.map(({ model }) => (model === 'virtio' ? 'virtio-net' : 'e1000e')),
       ...{ uuid, rtc, ...files },

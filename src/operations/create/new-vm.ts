@@ -3,9 +3,10 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { mediaDirectory } from '../../api/directory/cluster.js';
+import { keepLastGood, mediaDirectory, openPlace } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
+import { refuseIgnored } from '../../api/config/ignored-settings.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { digestOf } from '../../import/digest.js';
@@ -73,6 +74,7 @@ export async function makeVm(
     const planned = await plan(context);
     const described = await describeCluster(spec, planned.vm, output);
     const config = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
+    refuseIgnored(config, null);
     if (review !== undefined) await reviewImport(config, differences, review, output);
     if (review?.check === true) return config;
     interrupt.check();
@@ -82,6 +84,8 @@ export async function makeVm(
       context.scratch.remove();
     };
     await makeCluster(directory, config, spec, output, fill, planned.importedCpu);
+    // Later edits are compared with it.
+    keepLastGood(openPlace(directory));
     for (const line of context.differences.lines()) output.out(line);
     return config;
   } catch (error) {

@@ -1,5 +1,6 @@
 /** Starting all replicas of a cluster, or one. */
 
+import { describeIgnored } from '../../api/config/ignored-settings.js';
 import { keepLastGood, loadCluster, nodeNamed } from '../../api/directory/cluster.js';
 import { changesOf } from '../../api/config/config-changes.js';
 import type { NodeConfig } from '../../api/config/config.js';
@@ -41,6 +42,7 @@ export async function startCluster(
   const found = withHosts(loadCluster(directory));
   const place = !hasMachines(found) && (await pinSlots(found)) ? withHosts(loadCluster(directory)) : found;
   keepLastGood(place);
+  for (const text of describeIgnored(place.config)) output.say(`warning: ${text}`);
   const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
   await refuseTwin(place, allowTwin, output);
   if (hasMachines(place)) {
