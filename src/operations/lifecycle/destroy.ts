@@ -17,6 +17,7 @@ import { asFalconError, FalconError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { forgetStaleVms, nameOfVm } from '../known-vms.js';
 import { openWhereItIs } from '../moved.js';
+import { serves } from '../observe/survival.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
 import { retireHost } from './retire.js';
@@ -29,8 +30,8 @@ export interface DestroyParams {
   readonly confirm: (cluster: string) => Promise<void>;
 }
 
-/** Errors: DESTROY_REFUSED, HOST_UNREACHABLE, CLUSTER_ELSEWHERE, STOP_FAILED, DESTROY_FAILED, those of `confirm`. */
-export async function destroyVm(directory: string, params: DestroyParams, output: Output): Promise<void> {
+/** Returns the paths that it has spared. Errors: DESTROY_REFUSED, HOST_UNREACHABLE, CLUSTER_ELSEWHERE, STOP_FAILED, DESTROY_FAILED, those of `confirm`. */
+export async function destroyVm(directory: string, params: DestroyParams, output: Output): Promise<string[]> {
   const place = await openWhereItIs(directory, output);
   const { cluster, nodes } = place.config;
   for (const name of params.without)
@@ -40,12 +41,16 @@ export async function destroyVm(directory: string, params: DestroyParams, output
   const remote = nodes.filter(({ name, ssh }) => ssh !== null && !params.without.includes(name));
   const present = await hostsWithReplica(place, remote);
   const spared = nodes.flatMap((node) => ownDisks(place, node).map((path) => `${path} of ${node.name}`));
-  const running = answered(await fetchAll(place)).length > 0;
+  const rows = await fetchAll(place);
+  const daemons = answered(rows).map(({ node }) => node);
+  const running = daemons.length > 0;
   const hosts = present.length > 0 ? present.map(({ ssh }) => ssh).join(', ') : 'this machine';
   output.say(
     `This removes ${nameOfVm(place)} (${cluster} in ${place.directory}) with its disk images, from ${hosts}.`,
   );
-  if (running) output.say('The VM is running.');
+  if (serves(rows)) output.say('The VM is running.');
+  else if (running)
+    output.say(`Falcon still runs on ${daemons.join(', ')}, but does not serve the VM there.`);
   if (spared.length > 0) output.say(`Your own disks stay: ${spared.join(', ')}.`);
   await params.confirm(cluster);
   const name = nameOfVm(place);
@@ -59,18 +64,21 @@ export async function destroyVm(directory: string, params: DestroyParams, output
   if (!hasMachines(place)) await stopCluster(repositoryRoot, place, output.say);
   const stopped = nodes.filter((node) => present.includes(node) || (hasMachines(place) && node.ssh === null));
   await Promise.all(stopped.map(({ name }) => place.host(name).stop()));
+  const kept: string[] = [];
   // `directory` may be this host's own part.
   for (const node of present.toSorted((a, b) => Number(isHere(a)) - Number(isHere(b)))) {
-    for (const path of await place.host(node.name).destroy('remove'))
-      output.out(`kept on ${node.name}: ${path}`);
+    const paths = await place.host(node.name).destroy('remove');
+    for (const path of paths) output.out(`kept on ${node.name}: ${path}`);
+    kept.push(...paths);
     output.say(`removed from ${node.ssh}`);
   }
-  if (existsSync(join(place.directory, 'falcon.json')))
-    for (const path of removeClusterFiles(place)) output.out(`kept: ${path}`);
+  const keptHere = existsSync(join(place.directory, 'falcon.json')) ? removeClusterFiles(place) : [];
+  for (const path of keptHere) output.out(`kept: ${path}`);
   forgetStaleVms();
   for (const name of params.without)
     output.out(`${name} was skipped: its host still has ${join(hostedClusters, cluster)}`);
   output.out(`${name} is destroyed`);
+  return [...kept, ...keptHere];
 }
 
 function ownDisks({ directory, config }: OpenCluster, { name, ssh }: NodeConfig): string[] {
