@@ -25,6 +25,7 @@ import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Build, DaemonFate, NotedDisks } from './host.js';
+import type { Leftovers } from './leftovers.js';
 import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { Platform } from './selftest/platform.js';
@@ -334,6 +335,13 @@ export const hostRequests = {
     params: ofCluster.extend({ config }),
     result: returns<string | null>('the new path; `null`: there was none'),
     refusal,
+  },
+  leftovers: {
+    description: 'List what former members of a cluster have left on this host.',
+    params: ofCluster,
+    result: returns<Leftovers>(
+      '`replica`: its directory, or `null`; `data`: directories that were put aside, each with `path` and `bytes`',
+    ),
   },
   'move-member': {
     description:

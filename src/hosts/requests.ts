@@ -35,6 +35,7 @@ import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
 import type { HostParams, hostRequests, HostSurvey } from './host-requests.js';
 import { clusterHere, replicaHere } from './hosted.js';
+import { leftoversOf } from './leftovers.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
@@ -117,6 +118,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     putStorageAside({ directory, config: own }, node);
     return renameAside(directory, join(hostedClusters, `.${cluster}.removed`));
   },
+  leftovers: ({ cluster }) => leftoversOf(cluster),
   /** Another host has this machine's place in the cluster: what is here is let in no more, and is put aside. */
   retire: async ({ cluster, config, token }) => {
     obey(cluster, token);

@@ -1,5 +1,5 @@
 /** A running libvirt domain goes into Falcon, fails over, and goes back, on one TCP connection. */
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 
 import t from 'tap';
 
@@ -67,6 +67,9 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
     { text },
   );
   t.match(await shop.unprotect(['--check']), { status: 0 }, "this host's own domain needs no review");
+  t.match(await shop.falcon(['set', host.cluster, '--memory', '320M']), { status: 0 });
+  t.match(await shop.falcon(['disk', 'add', host.cluster, '--size', '8M']), { status: 0 });
+  await domain.run('desc', '--config', 'edited meanwhile');
   writeFileSync(stored, text.replace(/bridge=.br0./, "bridge='storage'"));
   const acceptanceOf = ({ out }: { out: string }): string[] => /--accept \w+/.exec(out)![0].split(' ');
   const moved = await shop.unprotect();
@@ -79,7 +82,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
 
   t.match(await shop.under(shop.unprotect(acceptanceOf(changed))), {
     status: 0,
-    out: /shop runs under libvirt/,
+    out: /next boot: <description>$.*shop runs under libvirt\nleft on the hosts:(\n.* MiB. Remove it: rm -r \S+){2}\n?$/ms,
     err: /left out: devices\/serial\/log$/m,
   });
   t.notMatch(await domain.xml('next'), shop.scratch, 'no path of the stored domain is used');
@@ -87,6 +90,12 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   t.match(await domain.info(), { autostart: true, persistent: true });
   const image = readdirSync(host.images).find((name) => name.endsWith('-disk0.raw'))!;
   t.match(await domain.xml('next'), image, 'its next boot has the newest disk');
+  t.match(
+    await domain.xml('next'),
+    /edited meanwhile.*>327680<.*-disk1\.raw/s,
+    'and the edits and pending changes',
+  );
+  t.equal(statSync(`${host.images}/${image.replace('disk0', 'disk1')}`).size, 8 << 20);
   t.notMatch(await domain.xml('next'), /Falcon|shop\.qcow2/);
   t.notOk(existsSync(`${host.cluster}/falcon.json`), 'the cluster is gone');
 });

@@ -218,7 +218,7 @@ export class DomainXml {
   indented(): string[] {
     let depth = 0;
     return this.toString()
-      .split(/(?<=>)(?=<)/)
+      .split(/(?<=>)\s*(?=<)/)
       .map((line) => {
         if (line.startsWith('</')) depth--;
         const indent = '  '.repeat(depth);

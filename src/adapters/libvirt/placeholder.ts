@@ -24,10 +24,16 @@ export interface Placeholder {
   readonly copied?: string | null;
 }
 
-const [tag, namespace] = ['falcon:vm', 'urn:falcon:libvirt:1'];
+export const placeholderTag = 'falcon:vm';
+const [tag, namespace] = [placeholderTag, 'urn:falcon:libvirt:1'];
 
 function titleOf(cluster: string): string {
   return `Protected by Falcon as ${cluster}`;
+}
+
+/** Whether it is a placeholder's title, or the path of one of its disks. */
+export function isPlaceholderText(text: string): boolean {
+  return text.replace(/^\//, '').startsWith(titleOf(''));
 }
 
 /** By its disks, since an operator may edit the title. */

@@ -43,9 +43,11 @@ export interface Target {
   readonly own: DomainXml | null;
   /** The one before that; null: this host has not kept it. */
   readonly original: string | null;
+  /** The names of the disks that are only ordered so far. */
+  readonly newDisks?: readonly string[];
 }
 
-export interface Definition extends Pick<Release, 'xml' | 'links'> {
+export interface Definition extends Required<Pick<Release, 'xml' | 'links' | 'blanks'>> {
   /** The original definition on the same files; null: it is unknown, or lacks a drive or a NIC that the guest was running with. */
   readonly restored: string | null;
   /** What was left out of the stored domain. */
@@ -82,10 +84,12 @@ export function definitionOf(
 ): Definition {
   const vm = qemuVmOf(place.config);
   const files = new DomainFiles(place, node, target.images);
-  const { links } = files;
+  const { links, blanks } = files;
   const images = new Map<string, DiskImage>();
-  for (const { path, name } of diskPlaces(place, node).filter((disk) => !isTpm(disk)))
-    images.set(name, files.reach(path, `${name}.raw`));
+  for (const { path, name, bytes } of diskPlaces(place, node).filter((disk) => !isTpm(disk))) {
+    const isNew = target.newDisks?.includes(name) === true;
+    images.set(name, isNew ? files.reachNew(path, `${name}.raw`, bytes) : files.reach(path, `${name}.raw`));
+  }
   for (const { name, image } of vm.hardware?.cdroms ?? [])
     if (image !== null)
       images.set(name, files.reach(join(mediaDirectory(place.directory), image), `${name}.iso`));
@@ -94,7 +98,7 @@ export function definitionOf(
     const made = newDomain(vm, files, images);
     connect(made, replica, target);
     setFlash(made, replica, '');
-    return { xml: made.toString(), links, restored: null, dropped: [], reshaped: false };
+    return { xml: made.toString(), links, blanks, restored: null, dropped: [], reshaped: false };
   }
   const xml = new DomainXml(stored);
   const before = summaryOf(xml);
@@ -115,7 +119,14 @@ export function definitionOf(
   const { xml: filtered, dropped } = filterDomain(xml, target.own, files.paths);
   setFlash(filtered, replica, loader?.textContent ?? '');
   if (restored !== null) setFlash(restored, replica, restored.find('os', 'loader')?.textContent ?? '');
-  return { xml: filtered.toString(), links, restored: restored?.toString() ?? null, dropped, reshaped };
+  return {
+    xml: filtered.toString(),
+    links,
+    blanks,
+    restored: restored?.toString() ?? null,
+    dropped,
+    reshaped,
+  };
 }
 
 function hasOtherFirmware(vm: QemuVmConfig, before: SourceVm, loader: Element | undefined): boolean {
@@ -222,7 +233,7 @@ function setFlash(
       ? systemsCopyOf(uefiCodeFor(variables))
       : join(mediaDirectory(place.directory), hardware.uefiCode);
   // The package's file gets its updates, so it is preferred if it is the same.
-  const isPackaged = /^\/usr\/share\/OVMF\/[\w.]+\.fd$/.test(named) && existsSync(named);
+  const isPackaged = /^\/usr\/share\/(OVMF|edk2\/ovmf)\/[\w.]+\.fd$/.test(named) && existsSync(named);
   const from = isPackaged && readFileSync(named).equals(readFileSync(code)) ? named : code;
   const secure = hardware?.secureBoot === true ? 'yes' : null;
   xml.put(os, [

@@ -1,5 +1,5 @@
 /** The files of a replica that its domain will use. Those that Falcon has made, and will remove, get second names; the user's own stay where they are. */
-import { statSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { DiskImage } from '../../adapters/libvirt/domain-xml.js';
@@ -10,6 +10,7 @@ import type { Release } from './handover.js';
 
 export class DomainFiles {
   readonly links: Release['links'][number][] = [];
+  readonly blanks: NonNullable<Release['blanks']>[number][] = [];
   /** All that the domain may name. */
   readonly paths: string[] = [];
   private readonly place: ClusterPlace;
@@ -24,11 +25,24 @@ export class DomainFiles {
 
   reach(from: string, name: string, access: { readonly isPublic?: true } = {}): DiskImage {
     const isDevice = statSync(from).isBlockDevice();
-    const folder = this.linkFolderOf(from);
-    const path = folder === null ? from : join(folder, `${this.place.config.cluster}-${name}`);
-    if (folder !== null && !this.paths.includes(path)) this.links.push({ from, to: path, ...access });
+    const path = this.pathOf(from, name);
+    if (path !== from && !this.paths.includes(path)) this.links.push({ from, to: path, ...access });
     this.paths.push(path);
     return { path, isDevice };
+  }
+
+  /** For a disk whose image the replica would make at `from` before its next boot. */
+  reachNew(from: string, name: string, bytes: number): DiskImage {
+    if (existsSync(from)) return this.reach(from, name);
+    const path = this.pathOf(from, name);
+    this.blanks.push({ path, bytes });
+    this.paths.push(path);
+    return { path, isDevice: false };
+  }
+
+  private pathOf(file: string, name: string): string {
+    const folder = this.linkFolderOf(file);
+    return folder === null ? file : join(folder, `${this.place.config.cluster}-${name}`);
   }
 
   /** A hard link must be on its file's own file system. null: the file is the user's. */

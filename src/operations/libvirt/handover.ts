@@ -28,6 +28,8 @@ export interface Release {
   /** A definition from before `falcon protect` that cannot be used, and the file to keep it in. */
   readonly original?: { readonly xml: string; readonly path: string };
   readonly autostart: boolean;
+  /** The empty images to make for disks that were pending. */
+  readonly blanks?: readonly { readonly path: string; readonly bytes: number }[];
   /** Second names of the replica's files, where libvirt can reach them. It gives its QEMU all but the firmware, which is public. */
   readonly links: readonly { readonly from: string; readonly to: string; readonly isPublic?: true }[];
 }

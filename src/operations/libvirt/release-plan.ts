@@ -8,12 +8,14 @@ import { bridgesHere } from '../../adapters/host/bridge.js';
 import { childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import { readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
+import { originalOf } from '../../adapters/libvirt/placeholder-edits.js';
+import type { Original } from '../../adapters/libvirt/placeholder-edits.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
-import { cardsOf } from '../../api/config/vm-config.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { devicesOf, isNic } from '../../lib/domain.js';
@@ -27,6 +29,10 @@ import { byReboot } from '../create/findings.js';
 import type { Obstacle } from '../create/findings.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
+import { fitMachineType } from './host-machine.js';
+import type { TypeChange } from './host-machine.js';
+import { bridgesOf, nicsOf, pendingBootOf } from './pending-shape.js';
+import type { Boot, PendingBoot } from './pending-shape.js';
 import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
 import { machineDifferences, tryDomain } from './trial.js';
 
@@ -44,11 +50,24 @@ export interface ReleasePlan {
   readonly obstacles: readonly Obstacle[];
   /** How the domain differs from the VM, or from what it was. */
   readonly warnings: readonly string[];
-  /** The operator has to see the definition; an obstacle says why. */
-  readonly needsReview: boolean;
+  /** What its next boot has beyond the running VM. */
+  readonly notes: readonly string[];
+  /** The definitions that the operator has to see: the first, and the next boot's if a change is pending. An obstacle says why. */
+  readonly toReview: readonly string[];
 }
 
 const defaultImages = '/var/lib/libvirt/images';
+
+/** What this host's libvirt has of the VM. */
+interface Known {
+  readonly name: string;
+  readonly uuid: string;
+  /** null: `falcon protect` ran on another host, or not at all. */
+  readonly placeholder: Placeholder | null;
+  readonly own: DomainXml | null;
+  readonly original: Original | null;
+  readonly autostart: boolean;
+}
 
 export async function planRelease(
   libvirt: Libvirt,
@@ -60,16 +79,78 @@ export async function planRelease(
   const place = replicaPlace(cluster, node);
   const vm = qemuVmOf(place.config);
   const obstacles = await obstaclesInCluster(cluster, node, primary, choices);
+  const { placeholder, original, autostart, ...known } = await findDomain(libvirt, cluster, place, obstacles);
+  const stored = storedDefinition(place);
+  const images = choices.images ?? imagesOf(placeholder, stored);
+  const pending = pendingBootOf({ place, node }, primary);
+  // The domain runs as the first, and boots as the last.
+  const boots =
+    pending === null ? [{ place, node }] : choices.reboot ? [pending] : [{ place, node }, pending];
+  const bridges = chooseBridges(boots, choices.bridges, stored !== null, obstacles);
+  const target = {
+    ...{ ...known, images, original: original?.xml ?? null, newDisks: pending?.newDisks ?? [] },
+    switches: bridgesHere().flatMap((bridge) => (bridge.kind === 'openvswitch' ? [bridge.name] : [])),
+  };
+  const definitions = boots.map((boot, index) =>
+    definitionOf(boot.place, boot.node, stored, { ...target, bridges: bridges[index] ?? [] }),
+  );
+  const { links, blanks, restored, dropped, xml: rebuilt } = definitions.at(-1)!;
+  const next = await onThisHost(libvirt, restored ?? rebuilt);
+  const { xml, change } = choices.reboot ? next : await onThisHost(libvirt, definitions[0]!.xml);
+  if (!choices.reboot && change !== null && vm.domain?.definition !== undefined)
+    obstacles.push({
+      what: `libvirt's QEMU lacks the running guest's machine type ${change.from}`,
+      remedy: byReboot,
+    });
+  const reshaped = definitions.some((definition) => definition.reshaped);
+  const edits = original?.edits ?? [];
+  // A bridge replaces the NIC's own network and port settings.
+  const isAltered = restored === null || reshaped || bridges.flat().length > 0 || edits.length > 0;
+  const savedPath = join(images, `${place.config.cluster}-original.xml`);
+  const release: Release = {
+    ...{ step: 'releasing', uuid: known.uuid, xml, links, next: next.xml, autostart },
+    ...(blanks.length > 0 && { blanks }),
+    ...(original !== null && isAltered && { original: { xml: original.xml, path: savedPath } }),
+  };
+  obstacles.push(...linkObstacles(links, images));
+  const configured = choices.bridges.length > 0 ? [] : node.bridges;
+  const reviewed = boots.length > 1 ? [xml, next.xml] : [xml];
+  const changed = changedPart({ stored, reshaped, placeholder, bridges: configured });
+  const reason =
+    changed === null ? null : `the domain has other ${changed} than falcon protect recorded on this host`;
+  const why =
+    reason ?? (pending?.namesPaths === true ? "a pending disk is one of this host's files or devices" : null);
+  // A random UUID differs in the next run.
+  const text = reviewed.join('');
+  const digest = reviewDigest(known.uuid === vm.hardware?.uuid ? text : text.replaceAll(known.uuid, ''));
+  const needsReview = why !== null && choices.accept !== digest;
+  if (needsReview)
+    obstacles.push({ what: why, remedy: `review the definition above, and pass --accept ${digest}` });
+  const warnings = warningsOf(release, choices.reboot && restored !== null ? [] : dropped, vm);
+  const notes = notesOf(pending, restored === null ? [] : edits, next.change);
+  const plan = { release, obstacles, warnings, notes, toReview: needsReview ? reviewed : [] };
+  if (obstacles.length > 0) return plan;
+  return askLibvirt(libvirt, plan, place.config, { ...choices, images, triesNext: boots.length > 1 });
+}
+
+async function findDomain(
+  libvirt: Libvirt,
+  cluster: OpenCluster,
+  { config }: ClusterPlace,
+  obstacles: Obstacle[],
+): Promise<Known> {
+  const vm = qemuVmOf(config);
   const uuid = vm.hardware?.uuid ?? randomUUID();
   const domain = await libvirt.find(uuid);
   const defined = domain && new DomainXml(await domain.xml('next'));
   // Any member can choose the UUID, and with it the placeholder of another VM.
   const found = defined && readPlaceholder(defined.toString());
   const isOurs =
-    found !== null && (found.directory === cluster.directory || standsFor(defined!, place.config.cluster));
+    found !== null && (found.directory === cluster.directory || standsFor(defined!, config.cluster));
   const placeholder = isOurs ? found : null;
   const own = placeholder && defined;
-  const name = (await domain?.info())?.name ?? vm.domain?.name ?? place.config.cluster.slice(0, -9);
+  const info = await domain?.info();
+  const name = info?.name ?? vm.domain?.name ?? config.cluster.slice(0, -9);
   const isTaken = domain === null ? (await libvirt.names()).includes(name) : placeholder === null;
   if (isTaken)
     obstacles.push({
@@ -78,49 +159,48 @@ export async function planRelease(
     });
   if (domain !== null && (await domain.state()) !== 'off')
     obstacles.push({ what: `the domain ${name} is active`, remedy: 'end it with virsh destroy' });
-  const bridges = choices.bridges.length > 0 ? choices.bridges : node.bridges;
-  const nics = cardsOf(vm).length;
-  const stored = storedDefinition(place);
-  const knowsBridges = stored !== null && vm.domain?.added?.some(isNic) !== true;
-  const lacksBridges = bridges.length !== nics && (bridges.length > 0 || !knowsBridges);
-  if (lacksBridges)
-    obstacles.push({ what: `the VM has ${nics} NICs`, remedy: 'name a bridge for each with --bridge' });
-  const images = choices.images ?? imagesOf(placeholder, stored);
-  const target = {
-    ...{ name, uuid, images, own, original: placeholder?.kept ?? null, bridges: lacksBridges ? [] : bridges },
-    switches: bridgesHere().flatMap((bridge) => (bridge.kind === 'openvswitch' ? [bridge.name] : [])),
-  };
-  const definition = definitionOf(place, node, stored, target);
-  const { links, reshaped, restored } = definition;
-  const xml = (choices.reboot ? restored : null) ?? definition.xml;
-  const savedPath = join(images, `${place.config.cluster}-original.xml`);
-  // A bridge replaces the NIC's own network and port settings.
-  const isAltered = restored === null || reshaped || bridges.length > 0;
-  const release: Release = {
-    ...{
-      step: 'releasing',
-      uuid,
-      xml,
-      links,
-      next: restored ?? xml,
-      autostart: placeholder?.autostart ?? false,
-    },
-    ...(target.original !== null && isAltered && { original: { xml: target.original, path: savedPath } }),
-  };
-  obstacles.push(...linkObstacles(links, images));
-  const configured = choices.bridges.length > 0 ? [] : node.bridges;
-  const changed = changedPart({ stored, reshaped, placeholder, bridges: configured });
-  // A random UUID differs in the next run.
-  const digest = reviewDigest(uuid === vm.hardware?.uuid ? xml : xml.replace(uuid, ''));
-  const needsReview = changed !== null && choices.accept !== digest;
-  if (needsReview)
-    obstacles.push({
-      what: `the domain has other ${changed} than falcon protect recorded on this host`,
-      remedy: `review the definition above, and pass --accept ${digest}`,
-    });
-  const warnings = warningsOf(release, xml === restored ? [] : definition.dropped, vm);
-  const plan = { release, obstacles, warnings, needsReview };
-  return obstacles.length > 0 ? plan : askLibvirt(libvirt, plan, place.config, { ...choices, images });
+  const original = own === null || placeholder?.kept == null ? null : originalOf(own, placeholder.kept);
+  const autostart = placeholder?.autostart === true || info?.autostart === true;
+  return { name, uuid, placeholder, own, original, autostart };
+}
+
+/** For each boot; none: those of the stored domain. */
+function chooseBridges(
+  boots: readonly Boot[],
+  given: readonly string[],
+  isStored: boolean,
+  obstacles: Obstacle[],
+): (readonly string[])[] {
+  const bridges = bridgesOf(boots, given);
+  const knowsBridges = ({ place }: Boot): boolean =>
+    isStored && qemuVmOf(place.config).domain?.added?.some(isNic) !== true;
+  if (bridges !== null && (bridges.flat().length > 0 || boots.every(knowsBridges))) return bridges;
+  obstacles.push({
+    what: `the VM has ${nicsOf(boots).length} NICs`,
+    remedy: 'name a bridge for each with --bridge',
+  });
+  return [];
+}
+
+async function onThisHost(
+  libvirt: Libvirt,
+  text: string,
+): Promise<{ readonly xml: string; readonly change: TypeChange | null }> {
+  const xml = new DomainXml(text);
+  const change = await fitMachineType(libvirt, xml);
+  return { xml: xml.toString(), change };
+}
+
+function notesOf(pending: PendingBoot | null, edits: readonly string[], type: TypeChange | null): string[] {
+  return [
+    ...(pending === null ? [] : [`pending for the domain's next boot: ${pending.changes.join(', ')}`]),
+    ...(edits.length === 0
+      ? []
+      : [`edited with virsh, and kept for the domain's next boot: ${edits.join(', ')}`]),
+    ...(type === null
+      ? []
+      : [`changed: machine type ${type.from} becomes ${type.to}, which libvirt's QEMU has`]),
+  ];
 }
 
 function linkObstacles(links: Release['links'], images: string): Obstacle[] {
@@ -180,7 +260,11 @@ async function askLibvirt(
   libvirt: Libvirt,
   plan: ReleasePlan,
   config: ClusterConfig,
-  { reboot, images }: { readonly reboot: boolean; readonly images: string },
+  {
+    reboot,
+    images,
+    triesNext,
+  }: { readonly reboot: boolean; readonly images: string; readonly triesNext: boolean },
 ): Promise<ReleasePlan> {
   const { release } = plan;
   const vm = qemuVmOf(config);
@@ -188,7 +272,9 @@ async function askLibvirt(
     const differences = reboot ? [] : await machineDifferences(libvirt, release.xml, vm);
     const what = `libvirt's machine would differ from the running one in ${differences.join(', ')}`;
     if (differences.length > 0) return { ...plan, obstacles: [{ what, remedy: byReboot }] };
-    if (release.next !== release.xml) await machineOf(libvirt, new DomainXml(release.next));
+    const { next = release.xml } = release;
+    if (triesNext) await tryDomain(libvirt, { ...release, xml: next }, config.cluster, images);
+    else if (next !== release.xml) await machineOf(libvirt, new DomainXml(next));
     const macs = await tryDomain(libvirt, release, config.cluster, images);
     return reboot ? plan : withoutVhost(plan, devicesOf(vm.domain!, macs).filter(isNic));
   } catch (error) {

@@ -1,5 +1,11 @@
-/** Applies to a domain's XML what `falcon set`, `disk add`, `nic add` and `nic remove` have done to its VM. */
-import { attributeOf, childrenOf, remove, targetOf } from '../../adapters/libvirt/domain-xml.js';
+/** Applies to a domain's XML what `falcon set`, `disk add`, `nic add`, `nic remove` and `vm.hardware.bootOrder` have done to its VM. */
+import {
+  attributeOf,
+  childrenOf,
+  remove,
+  removeChildren,
+  targetOf,
+} from '../../adapters/libvirt/domain-xml.js';
 import type { DiskImage, DomainXml, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
 import { cardsOf } from '../../api/config/vm-config.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
@@ -20,15 +26,34 @@ export function reshapeDomain(
       xml.put(xml.root, [name, { unit: 'MiB' }, String(vm.memoryMiB)]);
   if (vm.cpus !== before.cpus) xml.setCpus(vm.cpus, Number(topologyOf(vm.domain!, vm.cpus)['cores']));
   for (const { mac } of before.nics) if (!cardsOf(vm).some((card) => card.mac === mac)) remove(xml.nic(mac));
+  const drives = new Map([
+    ...vm.disks.map(({ name }, index) => [name, xml.drive(before.disks[index]?.name)] as const),
+    ...(vm.hardware?.cdroms ?? []).map(
+      ({ name }, index) => [name, xml.drive(before.cdroms[index]?.name)] as const,
+    ),
+  ]);
   for (const device of vm.domain!.added ?? []) {
     const element = xml.addDevice(tagOf(xml, device));
+    if ('drive' in device) drives.set(String(device['drive']), element);
     const image = images.get(String(device['drive']));
     if (image !== undefined) xml.setImage(element, image);
     // A device that Falcon has left out may be there. libvirt then finds another place.
     const others = childrenOf(xml.find('devices')).filter((other) => other !== element);
     if (others.map(placeOf).includes(placeOf(element))) remove(childrenOf(element, 'address')[0]);
   }
+  setBootOrder(
+    xml,
+    (vm.hardware?.bootOrder ?? []).flatMap((name) => drives.get(name) ?? []),
+  );
   return xml.toString() !== text;
+}
+
+/** None: the domain's own order stays. */
+function setBootOrder(xml: DomainXml, drives: readonly Element[]): void {
+  if (drives.length === 0) return;
+  for (const parent of [...childrenOf(xml.root, 'os'), ...childrenOf(xml.find('devices'))])
+    removeChildren(parent, 'boot');
+  for (const [index, drive] of drives.entries()) xml.append(drive, ['boot', { order: index + 1 }]);
 }
 
 function placeOf(device: Element): string {

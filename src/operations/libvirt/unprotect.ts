@@ -7,7 +7,17 @@
  *   4. The record says `released`. The domain is defined and runs, and the cluster is removed.
  */
 import { once } from 'node:events';
-import { chmodSync, existsSync, linkSync, mkdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { connect } from 'node:net';
 import { dirname } from 'node:path';
 
@@ -65,6 +75,7 @@ import {
   writeHandover,
 } from './handover.js';
 import type { Release } from './handover.js';
+import { describeLeftovers } from './leftovers.js';
 import { planRelease } from './release-plan.js';
 import type { ReleaseChoices } from './release-plan.js';
 
@@ -106,7 +117,7 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     }
     const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
-    const { release, obstacles, warnings, needsReview } = await planRelease(
+    const { release, obstacles, warnings, notes, toReview } = await planRelease(
       libvirt,
       cluster,
       node,
@@ -114,9 +125,13 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
       params,
     );
     for (const warning of warnings) output.say(`warning: ${warning}`);
-    if (needsReview) for (const line of new DomainXml(release.xml).indented()) output.out(line);
+    for (const [index, xml] of toReview.entries())
+      for (const line of [...(index > 0 ? ['from its next boot:'] : []), ...new DomainXml(xml).indented()])
+        output.out(line);
+    for (const note of notes) output.out(note);
     refuseObstacles(obstacles, output);
     for (const { from, to } of release.links) output.out(`move: ${from} to ${to}`);
+    for (const { path } of release.blanks ?? []) output.out(`create: ${path}`);
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
     approveRelease(job.cluster, release);
@@ -158,6 +173,16 @@ function link({ links }: Release): void {
     }
     if (isPublic === true) chmodSync(to, 0o444);
     syncDirectory(dirname(to));
+  }
+}
+
+/** An earlier run may have made them, and the guest may have written to them since. */
+function makeBlanks({ blanks = [] }: Release): void {
+  for (const { path, bytes } of blanks) {
+    if ((statSync(path, { throwIfNoEntry: false })?.size ?? 0) > 0) continue;
+    writeFileSync(path, '', { mode: 0o600, flush: true });
+    truncateSync(path, bytes);
+    syncDirectory(dirname(path));
   }
 }
 
@@ -279,6 +304,7 @@ async function finish(job: Job): Promise<void> {
   if ((await settledState(job)) === 'paused') await domain.run('resume');
   await cluster.host(node.name).stop();
   link(release);
+  makeBlanks(release);
   if (release.original !== undefined) replaceFile(release.original.path, release.original.xml);
   await libvirt.define(release.next ?? release.xml);
   await domain.setAutostart(release.autostart);
@@ -288,8 +314,9 @@ async function finish(job: Job): Promise<void> {
     output.out(`${(await domain.info()).name} ${state === 'off' ? 'boots' : 'runs'} under libvirt`);
   } finally {
     // A domain that does not start is mended with virsh edit, which a second run would undo.
-    const quiet = { ...output, say: (): void => undefined };
-    await destroyVm(cluster.directory, { without: [], confirm: () => Promise.resolve() }, quiet);
+    const quiet = { out: (): void => undefined, say: (): void => undefined };
+    const kept = await destroyVm(cluster.directory, { without: [], confirm: () => Promise.resolve() }, quiet);
     removeApproval(cluster);
+    for (const line of await describeLeftovers(cluster, node, kept)) output.out(line);
   }
 }
