@@ -85,13 +85,22 @@ function guestOf(config: ClusterConfig): { readonly command: string[]; readonly 
   return { command: commandOf(options), ready: [options.ready, options.readyAfterMs] };
 }
 
+const guests = new Map<string, unknown>();
+
+/** makeGuest runs a program, so the changes of other sections share one result. */
+function cachedGuestOf(config: ClusterConfig): unknown {
+  const key = JSON.stringify([config.vm, diskPlaces({ directory, config }, config.nodes[0]!)]);
+  if (!guests.has(key)) guests.set(key, guestOf(config));
+  return guests.get(key);
+}
+
 /** What acts on the configuration. The terms that members compare do not count: they would match an ignored setting too. */
 function effectsOf(config: ClusterConfig): unknown {
   const [node, peer] = [config.nodes[0]!, config.nodes[1]!];
   const cluster = { directory, config, secret: new Uint8Array() };
   const safety = { count: 0, inForce: safetyOf(config), next: null, version: 0 };
   return [
-    guestOf(config),
+    cachedGuestOf(config),
     { ...nativeOptions(cluster, node, { self: 0, promisedView: 0, safety }), hashSeed: 0, walSalt: 0 },
     disksFolder(cluster, node),
     diskPlaces(cluster, node).map(({ path, bytes }) => [path, bytes]),
