@@ -88,7 +88,7 @@ export const machineOptions = {
   qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
     type: 'boolean',
-    help: 'skip the checks for a duplicate IP address and for isolated bridges, and only warn of incompatible CPUs',
+    help: 'skip the checks for a duplicate IP address and for isolated bridges, and only warn of incompatible CPUs, firewall policies and a lack of memory',
   },
 } as const satisfies OptionSpecs;
 
@@ -151,6 +151,7 @@ export function clusterSpecOf(options: Options, name = options.needed('name')): 
   return {
     storage: storage === null ? undefined : resolve(storage),
     name,
+    isNameTyped: options.isTyped('name'),
     machines: options.all('host'),
     witnesses: options.all('witness'),
     bridges: options.value('bridge')?.split(',') ?? [],

@@ -24,6 +24,7 @@ import type { Activity } from '../fleet/types.js';
 import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
+import type { Finding } from '../lib/finding.js';
 import type { Build, DaemonFate, NotedDisks } from './host.js';
 import type { Leftovers } from './leftovers.js';
 import { portProbeSteps } from './port-probe.js';
@@ -52,6 +53,8 @@ export interface HostSurvey extends Build {
   readonly ports: readonly number[];
   /** Names of the clusters that it has a part of. */
   readonly clusters: readonly string[];
+  /** By which commands there find their VMs. Absent in earlier releases. */
+  readonly vmNames?: readonly string[];
 }
 
 const none = z.object({});
@@ -63,6 +66,9 @@ const refusal = 'CONFIG_INVALID';
 
 const done = returns<unknown>('nothing');
 const config = z.unknown().describe('A falcon.json.');
+const ofExamined = ofReplica.extend({
+  planned: z.unknown().optional().describe('A falcon.json to go by, which the host need not have yet.'),
+});
 const token = z
   .object({ manager: z.string(), view: z.int(), op: z.int() })
   .describe(
@@ -70,14 +76,14 @@ const token = z
   );
 
 const rdmaProbeParams = z.discriminatedUnion('step', [
-  ofReplica.extend({ step: z.enum(['open', 'close']) }),
-  ofReplica.extend({
+  ofExamined.extend({ step: z.enum(['open', 'close']) }),
+  ofExamined.extend({
     step: z.literal('connect'),
     peer: z.string(),
     connection: z.number(),
     descriptor: z.string(),
   }),
-  ofReplica.extend({ step: z.literal('write'), peer: z.string() }),
+  ofExamined.extend({ step: z.literal('write'), peer: z.string() }),
 ]);
 
 export const hostRequests = {
@@ -163,7 +169,7 @@ export const hostRequests = {
   },
   'port-probe': {
     description: "One step of the test whether the members reach each other's ports.",
-    params: ofReplica.extend({
+    params: ofExamined.extend({
       step: z.enum(portProbeSteps).describe('`listen` does nothing where the daemon listens.'),
       address: ipAddress.describe("A member's address."),
       from: ipAddress.optional().describe('With `dial`: the source address.'),
@@ -217,9 +223,16 @@ export const hostRequests = {
   },
   facts: {
     description: 'Collect what `falcon doctor` checks.',
-    params: ofReplica,
+    params: ofExamined,
     result: returns<HostFacts>('facts about the host'),
     refusal,
+  },
+  'try-start': {
+    description: "Try what the replica's start needs of the host, and change nothing.",
+    params: ofExamined.extend({
+      needsMemory: z.boolean().default(false).describe("The guest's memory must be available now."),
+    }),
+    result: returns<Finding[]>('a list of what `falcon doctor --json` prints'),
   },
   installed: {
     description: 'Report the installed release.',

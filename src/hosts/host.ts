@@ -9,6 +9,7 @@ import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
+import type { Finding } from '../lib/finding.js';
 import type { Formats } from '../lib/formats.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -38,6 +39,9 @@ export interface Build {
   /** As in the replica's status. */
   readonly qemuVersion?: string | null;
 }
+
+/** What `falcon doctor` and rehearsals ask. None of it changes the host. */
+export type ExaminedHost = Pick<Host, 'facts' | 'tryStart' | 'cpu' | 'probePort' | 'probeRdma'>;
 
 export interface Host {
   /** Asks the replica's daemon. Errors: HOST_UNREACHABLE, DAEMON_UNREACHABLE, DAEMON_TIMEOUT, and what the daemon answers. */
@@ -71,7 +75,11 @@ export interface Host {
    * the node has stored. Errors: CHANGE_REFUSED.
    */
   checkShape(shape: Shape | null): Promise<ShapeOrder | null>;
+  /** The same host, as it would be with `config`. An older release goes by the one that it has stored. */
+  planning(config: ClusterConfig): ExaminedHost;
   facts(): Promise<HostFacts>;
+  /** Tries what a start of the replica needs. `needsMemory`: its guest starts next. null: its release cannot. */
+  tryStart(needsMemory: boolean): Promise<Finding[] | null>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
   /** Errors: those of runPortProbeStep; METHOD_UNKNOWN from an older release. */

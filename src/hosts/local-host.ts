@@ -1,6 +1,7 @@
 /** The machine on which this process runs, as that of one replica. */
 import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
+import { join } from 'node:path';
 
 import type { ArchiveSource } from '../adapters/snapshot/archive-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
@@ -45,11 +46,12 @@ import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.js';
+import type { Finding } from '../lib/finding.js';
 import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
-import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
+import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
 import { runPortProbeStep } from './port-probe.js';
@@ -58,6 +60,7 @@ import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
 import { makeStorageFolder } from './storage.js';
+import { tryStart } from './trial/try-start.js';
 import { ReplicaUnit } from './unit.js';
 
 export class LocalHost implements Host {
@@ -215,6 +218,29 @@ export class LocalHost implements Host {
     return storedOrder(place, node.name);
   }
 
+  planning(config: ClusterConfig): ExaminedHost {
+    return new LocalHost(
+      { directory: this.place.directory, config },
+      nodeNamed(config, this.node.name),
+      this.say,
+    );
+  }
+
+  async tryStart(needsMemory: boolean): Promise<Finding[]> {
+    const { directory, config } = this.place;
+    const isNew = !existsSync(join(directory, 'falcon.json'));
+    return tryStart(
+      { directory, config, node: this.node, running: await this.runningConfig(), isNew },
+      needsMemory,
+    );
+  }
+
+  /** null: no daemon runs. */
+  private async runningConfig(): Promise<ClusterConfig | null> {
+    if (findDaemon(this.place.directory, this.node.name) === null) return null;
+    return this.ask('config').then(parseConfig, () => this.place.config);
+  }
+
   facts(): Promise<HostFacts> {
     const { directory, config } = this.place;
     return Promise.resolve(hostFacts(directory, config.vm, findDaemon(directory, this.node.name)));
@@ -227,12 +253,11 @@ export class LocalHost implements Host {
   }
 
   async probePort(step: PortProbeStep): Promise<string | null> {
-    if (step.step === 'listen' && (await this.fate()).running) {
-      const config = await this.ask('config').then(parseConfig, () => this.place.config);
-      const node = nodeNamed(config, this.node.name);
-      if (addressesOf(node).includes(step.address) && node.port === step.port) return null;
-    }
-    return runPortProbeStep(step);
+    const running = step.step === 'listen' ? await this.runningConfig() : null;
+    const node = running === null ? null : nodeNamed(running, this.node.name);
+    const isHeld = node !== null && addressesOf(node).includes(step.address) && node.port === step.port;
+    // The daemon has the port, but the host may have lost the address.
+    return runPortProbeStep(isHeld ? { ...step, port: 0 } : step);
   }
 
   secrets(): Promise<SecretState> {

@@ -24,6 +24,7 @@ import { hostHandlers } from './requests.js';
 import { requestedWords, restrictHandlers } from './restricted.js';
 import { SelftestAgent } from './selftest/agent.js';
 import { watchTaps } from './tap-watch.js';
+import { answerTrial } from './trial/try-start.js';
 import { environmentFileOf, environmentText } from './unit.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
@@ -32,6 +33,7 @@ const help = `usage: falcon-host serve               answers requests on standar
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
+       falcon-host try-start           tries the start of the replica that standard input describes, and prints the findings
        falcon-host leave CLUSTER       hands over or shuts the guest down, as far as needed, and stops the daemon
        falcon-host tidy CLUSTER        removes what the replica has outside its directory, unless its guest waits for a daemon
        falcon-host watch CLUSTER       restores lost taps, and clears stale connection tracking; without systemd: watch DIR NODE
@@ -102,6 +104,7 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
     return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), true);
   if (verb === 'serve' && name === undefined)
     return serve(restricted ? restrictHandlers(allHandlers) : allHandlers).finally(() => selftest.close());
+  if (verb === 'try-start' && name === undefined) return answerTrial();
   if (verb === 'watch' && name !== undefined && rest.length === 1) {
     const place = openLastGood(name);
     return watchTaps(place, nodeNamed(place.config, rest[0]!), false, say);

@@ -17,7 +17,7 @@ import type { ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { FalconError } from '../lib/errors.js';
 import { escapeControls } from '../lib/one-line.js';
-import type { Host } from './host.js';
+import type { ExaminedHost, Host } from './host.js';
 import { isHere } from './launch.js';
 import { LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
@@ -64,6 +64,18 @@ export function withHosts(place: ClusterPlace): OpenCluster {
       return host;
     },
   };
+}
+
+/** The host of a node that is still to be made. Its address may be wrong, so only `ssh` says where it is. */
+export function plannedHost(place: ClusterPlace, node: NodeConfig): ExaminedHost {
+  if (node.ssh === null) return new LocalHost(place, node, say);
+  return new RemoteHost(
+    sessionWith(node.ssh),
+    place.config.cluster,
+    node.name,
+    boundsOf(place),
+    place.config,
+  );
 }
 
 /** Only a node with an address of this machine can be this machine, and that test is the cheaper one. */

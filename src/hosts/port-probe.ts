@@ -36,7 +36,7 @@ export function runPortProbeStep({ step, address, port, from }: PortProbeStep): 
 
 function whyNotListening(error: Error, address: string, port: number): string {
   if (errnoOf(error) === 'EADDRINUSE') return `has another program on port ${port} of ${address}`;
-  return errnoOf(error) === 'EADDRNOTAVAIL' ? `does not have the address ${address}` : messageOf(error);
+  return errnoOf(error) === 'EADDRNOTAVAIL' ? `has no address ${address}` : messageOf(error);
 }
 
 function dial(host: string, port: number, from?: string): Promise<string | null> {

@@ -14,10 +14,11 @@ import { bounds } from '../lib/bounds.js';
 import type { Bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt, FalconError } from '../lib/errors.js';
+import type { Finding } from '../lib/finding.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
-import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
+import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
@@ -26,11 +27,19 @@ export class RemoteHost implements Host {
   private readonly session: SshSession;
   private readonly bounds: Bounds;
   private readonly replica: { readonly cluster: string; readonly node: string };
+  private readonly examined: HostInput<'facts'>;
 
-  constructor(session: SshSession, cluster: string, node: string, own: Bounds = bounds) {
+  constructor(
+    session: SshSession,
+    cluster: string,
+    node: string,
+    own: Bounds = bounds,
+    planned?: ClusterConfig,
+  ) {
     this.session = session;
     this.bounds = own;
     this.replica = { cluster, node };
+    this.examined = { cluster, node, ...(planned && { planned }) };
   }
 
   async ask<Method extends AdminMethod>(
@@ -95,16 +104,29 @@ export class RemoteHost implements Host {
     }
   }
 
+  planning(config: ClusterConfig): ExaminedHost {
+    return new RemoteHost(this.session, this.replica.cluster, this.replica.node, this.bounds, config);
+  }
+
+  async tryStart(needsMemory: boolean): Promise<Finding[] | null> {
+    try {
+      return await this.request('try-start', { ...this.examined, needsMemory }, 2 * bounds.hostFactsMs);
+    } catch (error) {
+      if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
+      throw error;
+    }
+  }
+
   facts(): Promise<HostFacts> {
-    return this.request('facts', this.replica, bounds.hostFactsMs);
+    return this.request('facts', this.examined, bounds.hostFactsMs);
   }
 
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
-    return this.request('rdma-probe', { ...this.replica, ...step }, bounds.hostFactsMs);
+    return this.request('rdma-probe', { ...this.examined, ...step }, bounds.hostFactsMs);
   }
 
   probePort(step: PortProbeStep): Promise<string | null> {
-    return this.request('port-probe', { ...this.replica, ...step }, bounds.hostFactsMs);
+    return this.request('port-probe', { ...this.examined, ...step }, bounds.hostFactsMs);
   }
 
   secrets(): Promise<SecretState> {

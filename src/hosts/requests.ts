@@ -34,6 +34,7 @@ import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
 import type { HostParams, hostRequests, HostSurvey } from './host-requests.js';
+import type { ExaminedHost } from './host.js';
 import { clusterHere, replicaHere } from './hosted.js';
 import { leftoversOf } from './leftovers.js';
 import { LocalHost } from './local-host.js';
@@ -62,11 +63,12 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   disks: (params) => hostIn(params).disks(),
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),
-  'rdma-probe': (params) => hostIn(params).probeRdma(params),
-  'port-probe': (params) => hostIn(params).probePort(params),
+  'rdma-probe': (params) => examinedIn(params).probeRdma(params),
+  'port-probe': (params) => examinedIn(params).probePort(params),
   secrets: (params) => hostIn(params).secrets(),
   'change-secret': (params) => hostIn(params).changeSecret(params.step, Buffer.from(params.secret, 'hex')),
-  facts: (params) => hostIn(params).facts(),
+  facts: (params) => examinedIn(params).facts(),
+  'try-start': async (params) => (await examinedIn(params).tryStart(params.needsMemory)) ?? [],
   installed: (params) => hostIn(params).installed(),
   survey,
   cpu: ({ machineType, ...spec }) =>
@@ -154,6 +156,17 @@ function hostIn({ cluster, node: name }: HostParams<'fate'>, find = replicaHere)
   return new LocalHost(place, node, (line) => void process.stderr.write(`${line}\n`));
 }
 
+/** The host need not have a part of the cluster that is planned. */
+function examinedIn(params: HostParams<'facts'>): ExaminedHost {
+  if (params.planned === undefined) return hostIn(params);
+  const config = parseConfig(params.planned);
+  if (config.cluster !== params.cluster)
+    throw new FalconError('REQUEST_INVALID', `the configuration is of ${config.cluster}`);
+  const directory = join(hostedClusters, params.cluster);
+  if (existsSync(directory)) return hostIn(params).planning(config);
+  return new LocalHost({ directory, config }, nodeNamed(config, params.node), () => undefined);
+}
+
 /**
  * `boot`: the run of this machine that is meant. An order that comes late must not start what runs elsewhere by now. Errors: NOT_STARTED if it does not run here for
  * sure; any other: it may.
@@ -213,6 +226,7 @@ async function survey(): Promise<HostSurvey> {
   const address = process.env['SSH_CONNECTION']?.split(' ')[2] ?? null;
   const shm = statfsSync('/dev/shm');
   const networks = bridgesHere();
+  const hosted = replicasHere();
   return {
     version,
     formats,
@@ -226,17 +240,18 @@ async function survey(): Promise<HostSurvey> {
     cpus: availableParallelism(),
     diskMiB: Math.floor((freeBytes(hostedClusters) + usedBytes(hostedClusters)) / mebibyte),
     address,
-    ports: portsTaken(),
+    ports: hosted.map(({ node }) => node.port),
     clusters: readdirSync(hostedClusters),
+    vmNames: hosted.map(({ config }) => config.vmName ?? config.cluster.replace(/-[0-9a-f]{8}$/, '')),
   };
 }
 
-function portsTaken(): number[] {
+function replicasHere(): ReturnType<typeof clusterHere>[] {
   return readdirSync(hostedClusters).flatMap((name) => {
     try {
-      const { config, node } = clusterHere(name);
+      const place = clusterHere(name);
       // What was renamed is put away, and what is arriving does not run.
-      return config.cluster === name ? [node.port] : [];
+      return place.config.cluster === name ? [place] : [];
     } catch (error) {
       if (asFalconError(error).code === 'INTERNAL') throw error;
       return [];

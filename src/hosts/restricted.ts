@@ -22,8 +22,8 @@ import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord } from '../lib/forced-file.js';
 import { addressesOf } from '../paths/pairs.js';
-import type { hostRequests } from './host-requests.js';
-import { clusterHere } from './hosted.js';
+import type { HostParams, hostRequests } from './host-requests.js';
+import { clusterHere, replicaHere } from './hosted.js';
 import { hostedClusters } from './unit.js';
 
 type Handlers = HandlersOf<typeof hostRequests>;
@@ -100,10 +100,22 @@ export function restrictHandlers(handlers: Handlers): Handlers {
       allowedPaths().require({ field: 'nodes[].storage', path: params.path });
       return handlers.storage(params);
     },
+    facts: (params) => {
+      requirePlanned(params);
+      return handlers.facts(params);
+    },
+    'try-start': (params) => {
+      requirePlanned(params);
+      return handlers['try-start'](params);
+    },
+    'rdma-probe': (params) => {
+      requirePlanned(params);
+      return handlers['rdma-probe'](params);
+    },
     'port-probe': (params) => {
-      const { nodes } = clusterHere(params.cluster, openLastGood).config;
+      const { nodes } = requirePlanned(params) ?? clusterHere(params.cluster, openLastGood).config;
       if (!nodes.some((node) => addressesOf(node).includes(params.address) && node.port === params.port))
-        throw new FalconError('HOST_RESTRICTED', "use your own key to change a member's address");
+        throw new FalconError('HOST_RESTRICTED', "that is no member's port");
       return handlers['port-probe'](params);
     },
     'change-secret': () => {
@@ -121,6 +133,15 @@ export function restrictHandlers(handlers: Handlers): Handlers {
       return handlers['cpu-offer'](params);
     },
   };
+}
+
+/** A trial runs the QEMU that the configuration names, so it has the limits of one that is stored. null: none is planned. */
+function requirePlanned({ cluster, planned }: HostParams<'facts'>): ClusterConfig | null {
+  if (planned === undefined) return null;
+  const config = parseConfig(planned);
+  const isHere = existsSync(join(hostedClusters, cluster));
+  requireConfig(cluster, config, isHere ? replicaHere(cluster, openLastGood).config : null);
+  return config;
 }
 
 /** Of a cluster's directory that has been unpacked into `folder`. Errors: HOST_RESTRICTED, those of loadConfig. */

@@ -101,6 +101,7 @@ export const errorTable = {
   HOST_UNREACHABLE: { severity: 'error', exit: x.unreachable, text: 'the host cannot be reached' },
   HOST_COMMAND_FAILED: { severity: 'error', exit: x.failure, text: 'a command failed on another host' },
   HOST_RESTRICTED: { severity: 'error', exit: x.refused, text: 'the host does not allow this' },
+  REHEARSAL_FAILED: { severity: 'error', exit: x.refused, text: 'the hosts cannot run the VM' },
   HOST_WRONG: { severity: 'error', exit: x.configuration, text: 'this is another host' },
 
   // the admin interface

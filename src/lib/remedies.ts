@@ -87,6 +87,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'Check that `ssh HOST` works without a prompt, as root or with sudo, and that Falcon is installed there.',
   HOST_RESTRICTED:
     'Add the path to `/etc/falcon/allowed-paths` on every host of the VM, or use an unrestricted key. See [the restricted key](../operating/fleet-key.md).',
+  REHEARSAL_FAILED:
+    'The detail names each cause and its remedy. Repeat the command with `--check` until it passes.',
   HOST_WRONG: "Run the command on a host of the cluster, and check that the host has its node's `address`.",
   IMAGE_UNUSABLE:
     'The detail names the cause. Repair the image or convert it with `qemu-img`, and import it again.',

@@ -3,17 +3,10 @@ import type { NodeConfig } from '../api/config/config.js';
 import type { Host } from '../hosts/host.js';
 import type { PortProbeStep } from '../hosts/port-probe.js';
 import { asFalconError } from '../lib/errors.js';
+import type { Finding } from '../lib/finding.js';
 import { listed } from '../lib/names.js';
 import { addressesOf, pathsBetween } from '../paths/pairs.js';
 import type { Path } from '../paths/pairs.js';
-
-/** As `falcon doctor` prints it. */
-interface Finding {
-  readonly what: string;
-  readonly state: 'good' | 'warning' | 'bad';
-  readonly found: string;
-  readonly remedy: string;
-}
 
 type Place = Pick<NodeConfig, 'name' | 'address' | 'fallbacks' | 'port'>;
 type HostOf = (node: string) => Pick<Host, 'probePort'>;
@@ -24,36 +17,61 @@ interface Tried extends Path {
   readonly why: string | null;
 }
 
-/** One for each of `nodes`, and one for the fallbacks of each that has some. None if there is only one node. */
-export async function portFindings(hostOf: HostOf, nodes: readonly Place[]): Promise<Finding[]> {
-  if (nodes.length < 2) return [];
+/**
+ * One for each of `nodes`, and one for the fallbacks of each that has some. `subjects`: only the paths from and to these
+ * are tried, and the others may be away.
+ */
+export async function portFindings(
+  hostOf: HostOf,
+  nodes: readonly Place[],
+  subjects: readonly string[] = nodes.map(({ name }) => name),
+): Promise<Finding[]> {
   const onOwnAddresses = (node: Place, step: PortProbeStep['step']): Promise<(string | null)[]> =>
     Promise.all(
       addressesOf(node).map((address) => hostOf(node.name).probePort({ step, address, port: node.port })),
     );
   const listens = await Promise.allSettled(nodes.map((node) => onOwnAddresses(node, 'listen')));
   const able = nodes.filter((_node, i) => listens[i]!.status === 'fulfilled');
+  // A connection from or to an address that cannot be bound says nothing about the network.
+  const isBound = (node: Place, address: string): boolean => {
+    const listen = listens[nodes.indexOf(node)]!;
+    return listen.status === 'fulfilled' && listen.value[addressesOf(node).indexOf(address)] === null;
+  };
   const examine = async (node: Place, listen: (typeof listens)[number]): Promise<Finding[]> => {
-    const what = `port of ${node.name}`;
-    if (listen.status === 'rejected') return [untested(what, node.name, listen.reason)];
-    const [why = null] = listen.value;
-    if (why !== null)
-      return [
-        { what, state: 'bad', found: `${node.name} ${why}`, remedy: 'correct the host, or falcon.json' },
-      ];
-    const others = able.filter((other) => other !== node);
-    const tried = await Promise.all(others.map((other) => tryPaths(hostOf, other, node)));
-    return [preferredFinding(node, tried), ...fallbackFindings(node, tried)];
+    const isSubject = subjects.includes(node.name);
+    if (listen.status === 'rejected') return isSubject ? [untested(node.name, listen.reason)] : [];
+    const unbound = isSubject ? unboundFindings(node, listen.value) : [];
+    const others = able.filter((other) => other !== node && (isSubject || subjects.includes(other.name)));
+    if (!isBound(node, node.address) || others.length === 0) return unbound;
+    const tried = await Promise.all(
+      others.map((other) => {
+        const paths = pathsBetween(other, node);
+        const bound = paths.filter(({ from, to }) => isBound(other, from) && isBound(node, to));
+        return tryPaths(hostOf, other, node, isBound(other, other.address) ? bound : []);
+      }),
+    );
+    const reached = tried.flat().length === 0 ? [] : [preferredFinding(node, tried)];
+    return [...reached, ...(unbound.length > 0 ? unbound : fallbackFindings(node, tried))];
   };
   const findings = await Promise.all(nodes.map((node, i) => examine(node, listens[i]!)));
   await Promise.allSettled(able.map((node) => onOwnAddresses(node, 'close')));
   return findings.flat();
 }
 
-function tryPaths(hostOf: HostOf, from: Place, to: Place): Promise<Tried[]> {
-  const paths = pathsBetween(from, to);
+/** `whys`: for each of its addresses. The replica starts without a fallback. */
+function unboundFindings({ name }: Place, whys: readonly (string | null)[]): Finding[] {
+  const remedy = 'correct the address or the port, or the host';
+  return whys.flatMap((why, rank): Finding[] => {
+    if (why === null) return [];
+    const [what, state] = rank === 0 ? (['port', 'bad'] as const) : (['fallback', 'warning'] as const);
+    return [{ what: `${what} of ${name}`, state, found: `${name} ${why}`, remedy }];
+  });
+}
+
+function tryPaths(hostOf: HostOf, from: Place, to: Place, paths: readonly Path[]): Promise<Tried[]> {
+  const hasSeveral = pathsBetween(from, to).length > 1;
   const attempt = async (path: Path): Promise<Tried> => {
-    const source = (paths.length > 1 || path.isFallback) && { from: path.from };
+    const source = (hasSeveral || path.isFallback) && { from: path.from };
     const why = await hostOf(from.name)
       .probePort({ step: 'dial', address: path.to, port: to.port, ...source })
       .catch((error: unknown) => asFalconError(error).message);
@@ -70,8 +88,7 @@ function preferredFinding({ name, port }: Place, tried: readonly (readonly Tried
     const hasOther = first?.isOptional === true && paths.some(({ why }) => why === null);
     return first === undefined || first.why === null || hasOther ? [] : [first];
   });
-  if (blocked.length > 0)
-    return { what, state: 'bad', found: blockedPaths(port, blocked), remedy: firewallRemedy(name) };
+  if (blocked.length > 0) return { what, state: 'bad', ...blockedPaths(name, port, blocked) };
   const used = new Set(tried.flatMap((paths) => paths.find(({ why }) => why === null)?.to ?? []));
   return {
     what,
@@ -90,25 +107,38 @@ function fallbackFindings({ name, port }: Place, tried: readonly (readonly Tried
     const noneWorks = paths.every(({ why }) => why !== null);
     return paths.filter(({ why, isOptional }) => why !== null && (noneWorks || !isOptional));
   });
-  if (blocked.length > 0)
-    return [{ what, state: 'warning', found: blockedPaths(port, blocked), remedy: firewallRemedy(name) }];
+  if (blocked.length > 0) return [{ what, state: 'warning', ...blockedPaths(name, port, blocked) }];
   const sources = fallbacks.flat().flatMap(({ from, why }) => (why === null ? [from] : []));
   return [{ what, state: 'good', found: `it is reachable from ${listed(sources)}`, remedy: '' }];
 }
 
-function blockedPaths(port: number, blocked: readonly Tried[]): string {
+/** A host without a route sends nothing, so no firewall is to blame. */
+function blockedPaths(
+  name: string,
+  port: number,
+  blocked: readonly Tried[],
+): Pick<Finding, 'found' | 'remedy'> {
+  const unrouted = blocked.filter(({ why }) => why === 'ENETUNREACH');
+  const dropped = blocked.filter((path) => !unrouted.includes(path));
   const textOf = (address: string): string => {
-    const who = blocked.filter(({ to }) => to === address).map(({ by, why }) => `${by} (${why})`);
+    const who = dropped.filter(({ to }) => to === address).map(({ by, why }) => `${by} (${why})`);
     return `TCP port ${port} of ${address} is blocked for ${listed(who)}`;
   };
-  return [...new Set(blocked.map(({ to }) => to))].map(textOf).join('; ');
+  const found = [
+    ...unrouted.map(({ by, to }) => `${by} has no route to ${to}`),
+    ...[...new Set(dropped.map(({ to }) => to))].map(textOf),
+  ];
+  const remedies = [
+    ...(unrouted.length > 0 ? [`give ${name} an address or a fallback on a network that they share`] : []),
+    ...(dropped.length > 0
+      ? [`check the link, and open the port in the firewalls of ${name} and between the hosts`]
+      : []),
+  ];
+  return { found: found.join('; '), remedy: remedies.join('; ') };
 }
 
-function firewallRemedy(name: string): string {
-  return `open it in the firewalls of ${name} and between the hosts`;
-}
-
-function untested(what: string, name: string, error: unknown): Finding {
+function untested(name: string, error: unknown): Finding {
+  const what = `port of ${name}`;
   const { code, message } = asFalconError(error);
   if (code !== 'METHOD_UNKNOWN')
     return { what, state: 'bad', found: message, remedy: 'see whether ssh reaches it' };

@@ -47,7 +47,7 @@ t.test('what is missing, and how much that matters', (t) => {
   t.same(troubles({ unconfined: { cause: 'kernel', detail: 'no Landlock' } }), ['warning confinement']);
   t.same(troubles({ kvm: false, realtime: false }), ['warning KVM', 'warning realtime']);
   t.same(troubles({ shmFreeBytes: 3 * gibibyte }), ['warning /dev/shm']);
-  t.same(troubles({ shmFreeBytes: gibibyte }), ['bad /dev/shm']);
+  t.same(troubles({ shmFreeBytes: gibibyte }), ['warning /dev/shm']);
   t.same(troubles({ diskFreeBytes: gibibyte }), ['bad disk']);
   t.same(troubles({ forcesMs: [20, 30] }), ['warning forcing to disk']);
   t.same(troubles({ clockSource: 'hpet' }), ['warning clock']);

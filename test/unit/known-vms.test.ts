@@ -16,6 +16,7 @@ import { openPlace, writeConfig } from '../../src/api/directory/cluster.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { removeClusterFiles } from '../../src/hosts/removal.js';
 import { knownVms, rememberVm, resolveVm } from '../../src/operations/known-vms.js';
+import { freeName } from '../../src/operations/create/vm-name.js';
 import { listVms } from '../../src/operations/observe/list.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
@@ -41,6 +42,22 @@ t.test("a host knows the name of the operator's directory", (t) => {
   const copy = makeVm(join(hosted, 'falcon-00000002'), 'falcon-00000002', { vmName: 'shop' });
   rmSync(process.env['FALCON_REGISTRY']!, { recursive: true });
   t.match(knownVms(hosted), [{ name: 'shop', directory: copy }]);
+  t.end();
+});
+
+t.test('a new VM takes no name that is in use', (t) => {
+  const base = ownRegistry(t);
+  makeVm(join(base, 'shop'), 'shop-00000001');
+  const quiet = { out: () => undefined, say: () => undefined };
+  const nameOf = (directory: string, name: string, isTyped = false) =>
+    freeName({ directory: join(base, directory), name, isTyped, hosted: ['shop-2'] }, quiet);
+  t.equal(nameOf('mail', 'falcon'), 'falcon');
+  t.equal(nameOf('Rehearsal', 'shop'), 'rehearsal', "a backup's name gives way to the directory's");
+  t.equal(nameOf('other/shop', 'falcon'), 'shop-3');
+  t.equal(
+    codeOf(() => nameOf('copy', 'shop', true)),
+    'CLUSTER_EXISTS',
+  );
   t.end();
 });
 

@@ -27,3 +27,25 @@ void t.test('a host of an older release is not tested, and tests nobody', async 
   });
   t.match(await portFindings(hostOf, nodes), [{ state: 'good' }, { state: 'good' }, { state: 'warning' }]);
 });
+
+void t.test('an address that its host lacks is the one cause, and no firewall is blamed', async (t) => {
+  const hostOf = (name: string): Pick<Host, 'probePort'> => ({
+    probePort: async ({ step, address }) => {
+      if (step === 'listen') return name === 'h2' ? `has no address ${address}` : null;
+      return step === 'dial' && (name === 'h2' || address === '10.0.0.2') ? 'EADDRNOTAVAIL' : null;
+    },
+  });
+  t.equal(blockedText(await portFindings(hostOf, nodes)), 'h2 has no address 10.0.0.2');
+});
+
+void t.test('a missing route is named, and only the paths of the subjects are tried', async (t) => {
+  const hostOf = (name: string): Pick<Host, 'probePort'> => ({
+    probePort: async ({ step, address }) =>
+      step === 'dial' && address === '10.0.0.1' ? `ENETUNREACH` : null,
+    ...(name === 'h4' && { probePort: () => Promise.reject(new FalconError('HOST_UNREACHABLE', name)) }),
+  });
+  const all = [...nodes, { name: 'h4', address: '10.0.0.4', port: 7400 }];
+  const findings = await portFindings(hostOf, all, ['h3']);
+  t.equal(blockedText(findings), 'h3 has no route to 10.0.0.1');
+  t.notMatch(findings.map(({ remedy }) => remedy).join(), /firewall/);
+});

@@ -308,13 +308,17 @@ export function checkRoom({ path, bytes }: DiskPlace): void {
  * The configuration may have grown: then a file does, too. One that is larger has been prepared for a growth that did not come about, and
  * has nothing there. A block device may be larger. Errors: DISK_FAILED.
  */
-export function growImage({ path, bytes }: DiskPlace): void {
+export function growImage(place: DiskPlace): void {
+  const { path, bytes } = place;
+  requireFit(place);
+  if (statSync(path).isFile() && sizeOf(path) !== bytes) truncateSync(path, bytes);
+}
+
+/** Whether `growImage` would succeed. Errors: DISK_FAILED. */
+export function requireFit({ path, bytes }: DiskPlace): void {
   const found = sizeOf(path);
-  const isFile = statSync(path).isFile();
-  if (found === bytes || (found > bytes && !isFile)) return;
-  if (!isFile || (found > bytes && !isZero(path, bytes, found)))
-    throw new FalconError('DISK_FAILED', `${path} has ${found} bytes, and the VM's disk ${bytes}`);
-  truncateSync(path, bytes);
+  if (statSync(path).isFile() ? found <= bytes || isZero(path, bytes, found) : found >= bytes) return;
+  throw new FalconError('DISK_FAILED', `${path} has ${found} bytes, and the VM's disk ${bytes}`);
 }
 
 function isZero(path: string, from: number, to: number): boolean {

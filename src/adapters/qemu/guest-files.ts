@@ -6,6 +6,7 @@ import { dirname, join } from 'node:path';
 import { qxlBytesOf } from '../../lib/domain.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import { needsNewerQemu, qemuSeries } from '../../lib/machine-types.js';
+import { says } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';
 
 export interface GuestFiles {
@@ -62,6 +63,13 @@ export function kernelFiles(vm: NamedFiles, aloud = false): KernelFiles {
 
 export function binaryOf(vm: QemuNeeds, aloud: boolean): string {
   return vm.qemu ?? built(aloud, 'cluster/qemu/build', '--cached', ...buildOptionsOf(vm));
+}
+
+/** As `binaryOf`, but it builds nothing. null: Falcon's own is not built yet. */
+export function builtBinaryOf(vm: QemuNeeds): string | null {
+  return (
+    vm.qemu ?? (says(join(repositoryRoot, 'cluster/qemu/build'), '--find', ...buildOptionsOf(vm)) || null)
+  );
 }
 
 /** The options of cluster/qemu/build for the build that has the VM's machine type and display. */

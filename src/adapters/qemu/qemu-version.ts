@@ -3,8 +3,7 @@ import { dirname, join } from 'node:path';
 
 import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
-import { repositoryRoot } from '../../lib/root.js';
-import { buildOptionsOf } from './guest-files.js';
+import { builtBinaryOf } from './guest-files.js';
 import type { QemuNeeds } from './guest-files.js';
 
 /** `qemu`: the binary; null or absent: Falcon's own. */
@@ -21,9 +20,7 @@ export function qemuVersionOf(binary: string): string | null {
 /** The QEMU that a daemon started now would use. Builds nothing. */
 export function installedQemu(vm: ConfiguredVm | null): string | null {
   if (vm !== null && vm.kind !== 'qemu') return null;
-  const binary =
-    vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find', ...buildOptionsOf(vm ?? {}));
-  return binary === '' ? null : binary;
+  return builtBinaryOf({ qemu: vm?.qemu ?? null, domain: vm?.domain });
 }
 
 export function installedQemuVersion(vm: ConfiguredVm | null): string | null {

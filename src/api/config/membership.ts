@@ -1,5 +1,6 @@
 /** Between the membership that the log changes (src/wire/membership.ts) and the nodes of a configuration. */
 import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
 import { compareVersions, firstVersion, membershipProtocol } from '../../wire/membership.js';
 import type { Member, Membership } from '../../wire/membership.js';
 import { parseConfig } from './config.js';
@@ -72,6 +73,18 @@ export function withMembership(config: ClusterConfig, membership: Membership | n
     .slice(-bounds.formerMembersMax);
   const section = { recoveries, view, count, retired, ids, learner, former };
   return parseConfig({ ...config, nodes, membership: section });
+}
+
+/** The configuration as it would be with a new member, for a rehearsal. Errors: CHANGE_REFUSED, CONFIG_INVALID. */
+export function withLearner(config: ClusterConfig, node: NodeConfig): ClusterConfig {
+  const { members, ...version } = membershipOf(config);
+  const seats = Array.from({ length: bounds.nodesMax }, (_unused, id) => id);
+  const id = seats.find((free) => members.every((member) => member.id !== free));
+  if (id === undefined)
+    throw new FalconError('CHANGE_REFUSED', `a cluster has ${bounds.nodesMax} members at most`);
+  const ids = Object.fromEntries([...members, { ...node, id }].map((one) => [one.name, one.id]));
+  const membership = { ...version, ids, learner: node.name, former: [] };
+  return parseConfig({ ...config, nodes: [...config.nodes, node], membership });
 }
 
 type Unchecked = Readonly<Record<string, unknown>>;

@@ -50,6 +50,7 @@ export const create: Command = {
       value: 'SIZE',
       help: "the system disk, like 20G; further empty disks with commas [the image's size]",
     },
+    check: { type: 'boolean', help: 'only rehearse on the hosts, and print the plan' },
     ...cloudInitOptions,
     ...clusterOptions,
     ...storageOption,
@@ -62,6 +63,7 @@ export const create: Command = {
       source: sourceOf(directory, options),
       diskSizesMiB: (options.value('disk')?.split(',') ?? []).map((size) => parseSize(size, '--disk')),
       cluster: clusterSpecOf(options),
+      check: options.flag('check'),
     };
     noteAssumptions(options, output);
     await createVm(directory, params, output);

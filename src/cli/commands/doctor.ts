@@ -1,16 +1,15 @@
 import { hostFacts } from '../../adapters/host-facts.js';
 import type { HostFacts } from '../../adapters/host-facts.js';
-import { thisCpuHost } from '../../hosts/cpu-host.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { isHere } from '../../hosts/launch.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { isLoopback } from '../../hosts/this-machine.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
-import { CpuFindings } from '../../operations/check/cpu-findings.js';
-import { compareHosts, findingsOf } from '../../operations/check/host-findings.js';
-import type { Finding } from '../../operations/check/host-findings.js';
-import { portFindings } from '../../operations/port-findings.js';
-import { pathFindings } from '../../operations/check/path-findings.js';
-import { rdmaFindings } from '../../operations/check/rdma-findings.js';
+import type { Finding } from '../../lib/finding.js';
+import { examineHere, examineMachines, labelOf } from '../../operations/check/examine.js';
+import { findingsOf } from '../../operations/check/host-findings.js';
 import { readinessFindings } from '../../operations/check/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';
 import { aligned } from '../columns.js';
@@ -21,9 +20,9 @@ export const doctor: Command = {
   summary: 'check that hosts can run replicas, and suggest fixes',
   about:
     'Checks this host, or all hosts of a cluster: kernel, privileges, CPU, memory, the disk of DIR (it\n' +
-    'briefly writes a small file there), clocks, bridges, firewall and RDMA. Each host connects to the port\n' +
-    'of every other member, over each path. DIR is a cluster directory, or the place for one. Without DIR it checks this host\n' +
-    'for any cluster. The exit code is 1 if a host cannot run a replica.',
+    'briefly writes a small file there), clocks, bridges, firewall and RDMA. Each host tries the start of its\n' +
+    'replica, and connects to the port of every other member over each path. DIR is a cluster directory, or the place for\n' +
+    'one. Without DIR it checks this host for any cluster. The exit code is 1 if a host cannot run a replica.',
   place: hostedClusters,
   options: {
     json: {
@@ -33,62 +32,37 @@ export const doctor: Command = {
   },
   async run(directory, options, output) {
     const cluster = clusterIn(directory);
-    if (cluster !== null && hasMachines(cluster))
-      return examineMachines(cluster, options.flag('json'), output);
-    const findings = findingsOf(hostFacts(directory, cluster?.config.vm ?? null), cluster?.config ?? null);
-    if (cluster !== null)
-      findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
-    if (cluster !== null)
-      findings.push(
-        ...pathFindings(cluster.config),
-        ...(await rdmaFindings(cluster)),
-        ...readinessFindings(await fetchAll(cluster)),
-      );
+    if (cluster !== null && hasMachines(cluster)) return printMachines(cluster, options.flag('json'), output);
+    const facts = hostFacts(directory, cluster?.config.vm ?? null);
+    const findings = cluster === null ? findingsOf(facts, null) : await findingsHere(cluster, facts);
     if (options.flag('json')) output.out(JSON.stringify(findings));
     else for (const line of findingLines(findings)) output.out(line);
     return exitOf(findings);
   },
 };
 
-/** All at once; one that cannot be reached is a finding, too. */
-async function examineMachines(cluster: OpenCluster, json: boolean, output: Output): Promise<number> {
-  const known: Record<string, HostFacts> = {};
-  const cpus = new CpuFindings(cluster.config.vm);
-  const askedAt = Date.now();
-  let answeredAt = askedAt;
-  const reports = await Promise.all(
-    cluster.config.nodes.map(async (node) => {
-      const { name } = node;
-      try {
-        const facts = (known[name] = await cluster.host(name).facts());
-        answeredAt = Date.now();
-        const cpu = node.vm ? await cpus.of(name, cluster.host(name)) : [];
-        return { node: name, findings: [...findingsOf(facts, cluster.config, node), ...cpu] };
-      } catch (error) {
-        const found = asFalconError(error).message;
-        const finding: Finding = { what: 'reach', state: 'bad', found, remedy: 'see whether ssh reaches it' };
-        return { node: name, findings: [finding] };
-      }
-    }),
-  );
-  if (Object.keys(known).length > 1)
-    reports.push({
-      node: 'all',
-      findings: [...compareHosts(known, askedAt, answeredAt), ...cpus.compared()],
-    });
-  const reached = reports.filter(({ node }) => Object.hasOwn(known, node));
+/** Replicas on one machine find much the same, which is listed once. */
+async function findingsHere(cluster: OpenCluster, facts: HostFacts): Promise<Finding[]> {
+  // Without `ssh`, a node may still be another machine's.
+  const nodes = cluster.config.nodes.filter((node) => node.netns !== null || hasAddressOf(node));
+  const all = (await examineHere(cluster, { nodes }, facts)).flatMap((one) => [
+    ...one.findings,
+    ...one.start,
+  ]);
+  const distinct = new Map(all.map((finding) => [JSON.stringify(finding), finding]));
+  return [...distinct.values(), ...readinessFindings(await fetchAll(cluster))];
+}
+
+function hasAddressOf(node: NodeConfig): boolean {
+  return isLoopback(node.address) || isHere({ ...node, ssh: '' });
+}
+
+async function printMachines(cluster: OpenCluster, json: boolean, output: Output): Promise<number> {
+  const examined = await examineMachines(cluster, { nodes: cluster.config.nodes });
+  const reports = examined.map(({ node, findings, start }) => ({ node, findings: [...findings, ...start] }));
   // Under "all", or under the only host that answers.
-  const shared = reached.length > 1 ? reports.at(-1) : reached[0];
-  const names = reached.map(({ node }) => node);
-  shared?.findings.push(
-    ...(await portFindings(
-      cluster.host,
-      cluster.config.nodes.filter(({ name }) => names.includes(name)),
-    )),
-    ...pathFindings(cluster.config, known),
-    ...(await rdmaFindings(cluster, names)),
-    ...readinessFindings(await fetchAll(cluster)),
-  );
+  const shared = reports.findLast(({ findings }) => findings.every(({ what }) => what !== 'reach'));
+  shared?.findings.push(...readinessFindings(await fetchAll(cluster)));
   if (json) output.out(JSON.stringify(reports));
   else
     for (const { node, findings } of reports) {
@@ -98,13 +72,10 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
   return exitOf(reports.flatMap(({ findings }) => findings));
 }
 
-/** `--json` keeps the released names. */
-const labels: Readonly<Record<string, string>> = { rights: 'privileges', 'forcing to disk': 'fsync' };
-
 function findingLines(findings: readonly Finding[]): string[] {
-  const rows = findings.flatMap(({ what, state, found, remedy }) => [
-    [{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[state], labels[what] ?? what, found],
-    ...(state === 'good' ? [] : [['', '', remedy]]),
+  const rows = findings.flatMap((finding) => [
+    [{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[finding.state], labelOf(finding), finding.found],
+    ...(finding.state === 'good' ? [] : [['', '', finding.remedy]]),
   ]);
   return aligned(rows);
 }

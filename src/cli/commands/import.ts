@@ -37,7 +37,10 @@ export const importImage: Command = {
       value: 'FILE',
       help: 'with --proxmox FILE: the output of qm showcmd, so that nothing has to be assumed',
     },
-    check: { type: 'boolean', help: 'only print the plan, and each loss that needs consent' },
+    check: {
+      type: 'boolean',
+      help: 'only rehearse on the hosts, and print the plan and each loss that needs consent',
+    },
     drop: {
       type: 'string',
       multiple: true,

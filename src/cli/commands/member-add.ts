@@ -25,6 +25,8 @@ export const memberAdd: Command = {
       help: 'its ssh destination, if the replicas run on separate machines',
     },
     witness: { type: 'boolean', help: 'it votes and stores the log, and runs no guest' },
+    check: { type: 'boolean', help: 'only rehearse on its host, and over its paths to the members' },
+    unchecked: { type: 'boolean', help: 'only warn of firewall policies and a lack of memory' },
   },
   async run(directory, options, output) {
     if (options.value('HOST') !== null && options.value('host') !== null)
@@ -33,6 +35,8 @@ export const memberAdd: Command = {
       node: options.value('node'),
       host: options.value('host') ?? options.value('HOST'),
       witness: options.flag('witness'),
+      check: options.flag('check'),
+      unchecked: options.flag('unchecked'),
     };
     const interrupt = new Interrupt();
     try {

@@ -9,17 +9,22 @@ export const reload: Command = {
     "Compares DIR/falcon.json with each replica's running configuration. Changes that need no restart apply\n" +
     'at once. Those that need one are refused, or with --restart applied by a rolling restart. Lease times\n' +
     'and durability change through the log, on all members together. Other cluster-wide settings change only\n' +
-    'while all replicas are stopped. If any change is refused, nothing is changed.\n\n' +
+    'while all replicas are stopped. Each host rehearses the change first. If any is refused, nothing is changed.\n\n' +
     "A member's address and port, and DIR/secret, change with --restart while the VM serves. Run the command\n" +
     'again if it was interrupted.',
   options: {
     restart: { type: 'boolean', help: 'restart replicas where a change needs it' },
+    check: { type: 'boolean', help: 'only rehearse the change on all hosts' },
     'new-secret': { type: 'boolean', help: 'replace DIR/secret with a random one first' },
   },
   async run(directory, options, output) {
     await reloadConfig(
       directory,
-      { restart: options.flag('restart'), newSecret: options.flag('new-secret') },
+      {
+        restart: options.flag('restart'),
+        newSecret: options.flag('new-secret'),
+        check: options.flag('check'),
+      },
       output,
     );
     return exitCodes.ok;

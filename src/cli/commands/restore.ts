@@ -24,7 +24,7 @@ export const restore: Command = {
     'addresses. The options choose its hosts, as those of falcon init do. The VM is not started, and falcon up refuses to\n' +
     'start it beside its original.\n\n' +
     'FILE may be a repository on this machine: its newest point is restored, or the one that --at chooses.\n' +
-    'falcon restore FILE --check only verifies a backup.',
+    'falcon restore FILE --check only verifies a backup. With DIR it also rehearses on the hosts.',
   operand: 'FILE',
   creates: true,
   options: {
@@ -44,8 +44,7 @@ export const restore: Command = {
     backups: { type: 'string', choices: backups.choices, help: `${backups.help} ${saved}` },
   },
   async run(directory, options, output) {
-    if (options.flag('check')) {
-      if (options.value('FILE') !== null) throw new FalconError('USAGE', '--check takes FILE alone');
+    if (options.flag('check') && options.value('FILE') === null) {
       if (options.flag('salvage')) throw new FalconError('USAGE', '--salvage does not go with --check');
       await verifyArchive(requireHere(directory), output, choiceOf(options, output));
       return exitCodes.ok;
@@ -58,6 +57,7 @@ export const restore: Command = {
         file: requireHere(options.needed('FILE')),
         at: choiceOf(options, output),
         salvage: options.flag('salvage'),
+        check: options.flag('check'),
         cluster: {
           ...clusterSpecOf(options, ''),
           name: options.value('name'),

@@ -150,7 +150,11 @@ function sharedMemory({ shmFreeBytes }: HostFacts, config: ClusterConfig | null)
   const guest = guestBytes(config);
   const grow = 'mount -o remount,size=SIZE /dev/shm';
   if (shmFreeBytes < guest)
-    return ['bad', found, `${grow}: the guest's memory of ${formatBytes(guest)} is there`];
+    return [
+      'warning',
+      found,
+      `${grow}: a guest of ${formatBytes(guest)} that does not fit uses anonymous memory`,
+    ];
   if (shmFreeBytes < 2 * guest)
     return [
       'warning',

@@ -25,10 +25,11 @@ const portRemedy = 'compare "rdma link show" and ibv_devinfo with nodes[].rdma a
 const pathRemedy =
   'check that both ports are on one network that carries their MTU and, for RoCE, UDP port 4791';
 
-/** One finding for each of `nodes`, and one for each pair with usable ports. None on another fabric. */
+/** One finding for each of `subjects`, and one for each of its peers among `nodes` with a usable port. None on another fabric. */
 export async function rdmaFindings(
   cluster: ProbedCluster,
   nodes: readonly string[] = cluster.config.nodes.map(({ name }) => name),
+  subjects: readonly string[] = nodes,
 ): Promise<Finding[]> {
   if (cluster.config.fabric !== 'verbs') return [];
   const opened = await Promise.all(nodes.map((name) => open(name, cluster.host(name))));
@@ -39,13 +40,16 @@ export async function rdmaFindings(
     finding.state === 'bad' && names.some(isWitness)
       ? { ...finding, state: 'good', found: `the witness uses tcp: ${finding.found}`, remedy: '' }
       : finding;
-  const findings = opened.map(({ finding }, i) => excused(finding, nodes[i]!));
+  const findings = opened.flatMap(({ finding }, i) =>
+    subjects.includes(nodes[i]!) ? excused(finding, nodes[i]!) : [],
+  );
   const ends = opened.flatMap(({ end }) => end ?? []);
   const usable = ends.filter(({ link }) => link.down === '');
   // One at a time: all peers write to the same bytes of a probe.
   for (const [i, one] of usable.entries())
     for (const other of usable.slice(i + 1))
-      findings.push(excused(await testPair(one, other), one.name, other.name));
+      if (subjects.includes(one.name) || subjects.includes(other.name))
+        findings.push(excused(await testPair(one, other), one.name, other.name));
   // A probe that cannot be reached ends with its session.
   await Promise.allSettled(ends.map(({ host }) => host.probeRdma({ step: 'close' })));
   return findings;

@@ -33,6 +33,8 @@ export interface CreateParams extends VmChoices {
   /** The first is the system disk, to which a cloud image grows; none: the image's own size. */
   readonly diskSizesMiB: readonly number[];
   readonly cluster: ClusterSpec;
+  /** Only rehearses. */
+  readonly check?: boolean;
 }
 
 /** Errors: USAGE, IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED, those of makeCluster. */
@@ -42,7 +44,9 @@ export async function createVm(directory: string, params: CreateParams, output: 
     source.kind === 'iso'
       ? planInstaller(source.path, params, context)
       : planCloudImage(source.path, source.cloudInit, params, context);
-  const { vm } = await makeVm(directory, params.cluster, plan, output);
+  const review = { check: params.check ?? false, drop: [], confirm: null, outcome: 'created' } as const;
+  const { vm } = await makeVm(directory, params.cluster, plan, output, { review });
+  if (review.check) return;
   if (source.kind === 'iso') output.out('after falcon up, run the installer with falcon console --vnc');
   else if (source.cloudInit.network.kind === 'dhcp')
     output.out(`before falcon up, reserve ${vm.address} for ${vm.mac} on the DHCP server`);

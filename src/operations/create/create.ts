@@ -9,7 +9,7 @@ import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { createHardState } from '../../adapters/hard-state.js';
 import { hasSwtpm } from '../../adapters/qemu/swtpm.js';
 import { bootDirectory, loadCluster, nodePaths, openPlace } from '../../api/directory/cluster.js';
-import { parseConfig, vmName } from '../../api/config/config.js';
+import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import type { VmConfig } from '../../api/config/vm-config.js';
 import { cpuHostAt, thisCpuHost } from '../../hosts/cpu-host.js';
@@ -25,9 +25,10 @@ import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
 import type { Machine, MachinesSpec, Surveyed } from './machines.js';
 import { requireReleases } from './releases.js';
-import { shortfalls } from './shortfalls.js';
 import { checkStorage, removeFirstDisks } from './storage.js';
-import { nameOfVm, unnamed } from '../known-vms.js';
+import { freeName, withVmName } from './vm-name.js';
+import { obstaclesOf, refuseProblems, rehearseCluster, warnOf } from '../check/rehearsal.js';
+import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 
 const localPortBase = 7400;
@@ -36,6 +37,8 @@ const defaultPort = 6379;
 export interface ClusterSpec extends MachinesSpec {
   /** First part of the cluster's name. */
   readonly name: string;
+  /** The operator has chosen it, so it is refused if it is in use. Otherwise it gives way. */
+  readonly isNameTyped?: boolean;
   /** Without machines: how many replicas, and whether each gets a network namespace. */
   readonly nodes: number;
   readonly namespaces: boolean;
@@ -46,11 +49,11 @@ export interface ClusterSpec extends MachinesSpec {
   readonly release: string | null;
   /** Use KVM if the hosts can, whatever `vm.accelerator` is. */
   readonly autoAccelerator: boolean;
-  /** Skip the checks of the address and the bridges, and only warn of CPUs that do not fit. */
+  /** Skip the checks of the address and the bridges, and only warn of CPUs and of the rehearsal's estimates. */
   readonly unchecked: boolean;
   /** The VM itself answers for its address. */
   readonly holdsAddress?: boolean;
-  /** The command has no options for the VM's size and bridges, so nothing advises to change them. */
+  /** The command has no option for the VM's bridges. */
   readonly isPreset?: boolean;
   /** A directory for the disks on every host with a guest. */
   readonly storage?: string | undefined;
@@ -58,33 +61,66 @@ export interface ClusterSpec extends MachinesSpec {
   readonly settings?: object;
 }
 
-/** `guest`: the `vm` section of the configuration; null: no VM. Errors: those of describeCluster and makeCluster. */
+/**
+ * `guest`: the `vm` section of the configuration; null: no VM. Nothing is copied and the file may still be edited, so the
+ * rehearsal only warns. Errors: those of describeCluster, settleCluster and makeCluster.
+ */
 export async function createCluster(
   directory: string,
   spec: ClusterSpec,
   guest: object | null,
   output: Output,
 ): Promise<void> {
-  await makeCluster(directory, await describeCluster(spec, guest, output), spec, output);
+  const described = await describeCluster({ ...spec, isNameTyped: false }, guest, output, directory);
+  const config = await settleCluster(directory, described, spec, output);
+  if (spec.machines.length > 0) warnOf(await rehearseCluster({ directory, config }, false), output);
+  await makeCluster(directory, config, output);
 }
 
-/**
- * Makes the directory of a cluster. `fill` puts there what is needed beside the configuration. Errors: CLUSTER_EXISTS, ADDRESS_TAKEN, USAGE, those of the
- * configuration, of chooseCpu and of `fill`; nothing is left then. `importedCpu`: the model that the VM had before.
- */
-export async function makeCluster(
+export interface Settling {
+  /** The CPU model that the VM had before. */
+  readonly importedCpu?: string | null;
+  /** Nothing will be made, so the VM may still run where it comes from. */
+  readonly isCheck?: boolean;
+}
+
+/** Chooses the accelerator and the CPU model. Changes nothing. Errors: CLUSTER_EXISTS, ADDRESS_TAKEN, USAGE, those of chooseCpu. */
+export async function settleCluster(
   directory: string,
   described: ClusterConfig,
   spec: ClusterSpec,
   output: Output,
-  fill: (real: string) => Promise<void> = () => Promise.resolve(),
-  importedCpu: string | null = null,
-): Promise<void> {
+  { importedCpu = null, isCheck = false }: Settling = {},
+): Promise<ClusterConfig> {
   refuseUsed(directory);
-  if (!spec.unchecked && spec.holdsAddress !== true) await refuseTaken(described);
+  if (!spec.unchecked && spec.holdsAddress !== true) await refuseTaken(described, isCheck, output);
   const auto = spec.autoAccelerator && spec.machines.length === 0;
   const accelerated = auto ? await withAccelerator(described, output) : described;
-  const config = withName(await withCpu(accelerated, importedCpu, spec, output), directory, spec);
+  return withVmName(await withCpu(accelerated, importedCpu, spec, output), directory);
+}
+
+/** Errors: REHEARSAL_FAILED. */
+export async function requireHosts(
+  directory: string,
+  config: ClusterConfig,
+  { unchecked }: ClusterSpec,
+  output: Output,
+): Promise<void> {
+  const problems = await rehearseCluster({ directory: withoutLinks(directory), config }, false);
+  refuseProblems(obstaclesOf(problems, unchecked, output), 'REHEARSAL_FAILED');
+}
+
+/**
+ * Makes the directory of a cluster that is settled. `fill` puts there what is needed beside the configuration. Errors:
+ * CLUSTER_EXISTS, USAGE, HOST_UNREACHABLE, those of `fill`; nothing is left then.
+ */
+export async function makeCluster(
+  directory: string,
+  config: ClusterConfig,
+  output: Output,
+  fill: (real: string) => Promise<void> = () => Promise.resolve(),
+): Promise<void> {
+  refuseUsed(directory);
   await create(directory, config, fill);
   const machines = config.nodes.filter(({ ssh }) => ssh !== null);
   const place = openPlace(directory);
@@ -104,12 +140,6 @@ export async function makeCluster(
     );
 }
 
-function withName(config: ClusterConfig, directory: string, spec: ClusterSpec): ClusterConfig {
-  const { data } = vmName.safeParse(basename(resolve(directory)));
-  const isNeeded = spec.machines.length > 0 && spec.name === unnamed;
-  return isNeeded && data !== undefined ? { ...config, vmName: data } : config;
-}
-
 function contentsOf({ nodes }: ClusterConfig): string[] {
   return [
     ...nodes.map(({ name }) => name),
@@ -122,12 +152,14 @@ function contentsOf({ nodes }: ClusterConfig): string[] {
 }
 
 /** Two VMs with one address would both be lost to their clients. Errors: ADDRESS_TAKEN, HOST_UNREACHABLE. */
-async function refuseTaken({ vm, nodes }: ClusterConfig): Promise<void> {
+async function refuseTaken({ vm, nodes }: ClusterConfig, isCheck: boolean, output: Output): Promise<void> {
   const { ssh = null, bridges = [] } = nodes[0] ?? {};
   const [bridge] = bridges;
   if (vm.kind !== 'qemu' || ssh === null || bridge === undefined) return;
   const mac = await holderThere(ssh, { bridge, address: vm.address });
   if (mac === null) return;
+  if (isCheck && mac === vm.mac)
+    return output.say(`warning: the VM still answers for ${vm.address}: stop it first`);
   throw new FalconError(
     'ADDRESS_TAKEN',
     `${mac} answers for ${vm.address} on ${bridge} of ${ssh}; if that is this VM, stop it before falcon up, and pass --unchecked now`,
@@ -165,13 +197,19 @@ async function withAccelerator(config: ClusterConfig, output: Output): Promise<C
   return config;
 }
 
-/** Surveys the machines and returns the configuration. Errors: USAGE, CONFIG_INVALID, those of findMachines. */
+/**
+ * Surveys the machines and returns the configuration. `directory`: null for a cluster that needs no name of its own.
+ * Errors: USAGE, CONFIG_INVALID, those of findMachines and freeName.
+ */
 export async function describeCluster(
   spec: ClusterSpec,
   guest: object | null,
   output: Output,
+  directory: string | null = null,
 ): Promise<ClusterConfig> {
   const found = await findMachines(spec, output);
+  const naming = { name: spec.name, isTyped: spec.isNameTyped ?? false, hosted: found.vmNames };
+  const name = directory === null ? spec.name : freeName({ ...naming, directory }, output);
   for (const line of found.isolated) output.say(`warning: ${line}`);
   const own = found.machines.length > 0;
   const count = own ? found.machines.length : spec.nodes;
@@ -185,7 +223,7 @@ export async function describeCluster(
   // Checked like a file: an option that makes a wrong configuration is found here.
   const config = parseConfig({
     version: 1,
-    cluster: `${spec.name}-${id}`,
+    cluster: `${name}-${id}`,
     fabric: spec.fabric ?? (own ? 'tcp' : 'shm'),
     ...(spec.fabric === 'verbs' && { verbs: { followAddress: true } }),
     durability: spec.durability,
@@ -203,14 +241,22 @@ export async function describeCluster(
     ...spec.settings,
   });
   requireReleases(config, found);
-  const hosts = await checkStorage(spec, found.surveys);
+  await checkStorage(spec, found.surveys);
   if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
-  if (config.vm.kind === 'qemu' && spec.isPreset !== true)
-    for (const line of shortfalls(config.vm, spec.bridges, hosts)) output.say(`warning: ${line}`);
+  const [first] = found.surveys;
+  if (
+    config.vm.kind === 'qemu' &&
+    first !== undefined &&
+    spec.bridges.length === 0 &&
+    spec.isPreset !== true
+  ) {
+    const bridges = first.survey.bridges.join(', ') || 'none';
+    output.say(`warning: without --bridge the VM has no network; bridges on ${first.ssh}: ${bridges}`);
+  }
   return config;
 }
 
-/** Errors: USAGE. */
+/** Hosts of an earlier release do not rehearse. Errors: USAGE. */
 function requireSwtpm(hosts: readonly Surveyed[]): void {
   const lacking = hosts.filter(({ survey }) => survey.swtpm !== true).map(({ ssh }) => ssh);
   if (hosts.length === 0 && !hasSwtpm()) lacking.push('this machine');

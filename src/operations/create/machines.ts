@@ -48,6 +48,8 @@ export interface Found {
   readonly older: readonly string[];
   /** Those with a release before 0.3.0. */
   readonly outdated: readonly string[];
+  /** Of the VMs that have a member on one of them. */
+  readonly vmNames: readonly string[];
 }
 
 export interface Surveyed {
@@ -93,7 +95,8 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
   const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
   const outdated = surveyed.filter((one) => !knowsPaths(one)).map(({ ssh }) => ssh);
-  return { machines, kvm, surveys: guests, isolated, older, outdated };
+  const vmNames = surveyed.flatMap(({ survey: found }) => found.vmNames ?? []);
+  return { machines, kvm, surveys: guests, isolated, older, outdated, vmNames };
 }
 
 /** Errors: CONFIG_INVALID. */

@@ -19,7 +19,14 @@ import type { NamedFile } from '../../import/unpack.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { requirePrivate } from '../../lib/private.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
-import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
+import {
+  describeCluster,
+  makeCluster,
+  refuseUsed,
+  requireHosts,
+  settleCluster,
+  withoutLinks,
+} from './create.js';
 import type { ClusterSpec } from './create.js';
 import { reviewImport } from './review.js';
 import type { Review } from './review.js';
@@ -50,18 +57,20 @@ export interface ImportOptions {
   readonly review?: Review | undefined;
   /** With what was noted before the plan. */
   readonly differences?: Differences;
+  /** The caller has rehearsed this VM on its hosts. */
+  readonly isRehearsed?: boolean;
 }
 
 /**
  * Makes the cluster that `plan` describes, and lists the differences that it has noted. After an error, neither
- * the cluster nor an unpacked file is left. Errors: those of `plan`, describeCluster and makeCluster.
+ * the cluster nor an unpacked file is left. Errors: those of `plan`, describeCluster, settleCluster, requireHosts and makeCluster.
  */
 export async function makeVm(
   directory: string,
   spec: ClusterSpec,
   plan: (context: ImportContext) => Promise<VmPlan>,
   output: Output,
-  { review, differences = new Differences() }: ImportOptions = {},
+  { review, differences = new Differences(), isRehearsed = false }: ImportOptions = {},
 ): Promise<ClusterConfig> {
   // Before the unpacking, which may take long.
   refuseUsed(directory);
@@ -72,18 +81,21 @@ export async function makeVm(
   const context = { progress, scratch: new Scratch(scratchPlace(directory, spec)), differences };
   try {
     const planned = await plan(context);
-    const described = await describeCluster(spec, planned.vm, output);
-    const config = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
-    refuseIgnored(config, null);
+    const described = await describeCluster(spec, planned.vm, output, directory);
+    const whole = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
+    refuseIgnored(whole, null);
+    const isCheck = review?.check === true;
+    const config = await settleCluster(directory, whole, spec, output, { ...planned, isCheck });
+    if (!isRehearsed) await requireHosts(directory, config, spec, output);
     if (review !== undefined) await reviewImport(config, differences, review, output);
-    if (review?.check === true) return config;
+    if (isCheck) return config;
     interrupt.check();
     const fill = async (real: string): Promise<void> => {
       await fillDirectory(real, config, planned, progress);
       planned.prepare?.({ directory: real, config });
       context.scratch.remove();
     };
-    await makeCluster(directory, config, spec, output, fill, planned.importedCpu);
+    await makeCluster(directory, config, output, fill);
     // Later edits are compared with it.
     keepLastGood(openPlace(directory));
     for (const line of context.differences.lines()) output.out(line);

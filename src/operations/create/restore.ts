@@ -23,7 +23,7 @@ import { verifiedSource } from '../archive/restore-source.js';
 import type { Reader, RestoreSource } from '../archive/restore-source.js';
 import { salvagedSource } from '../archive/salvage.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
-import { describeCluster, makeCluster, refuseUsed } from './create.js';
+import { describeCluster, makeCluster, refuseUsed, requireHosts, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
 import { firstDisks } from './storage.js';
 import type { Output } from '../output.js';
@@ -36,6 +36,8 @@ export interface RestoreParams {
   readonly at?: PointChoice | undefined;
   /** Restores what can be read of a damaged backup. */
   readonly salvage?: boolean;
+  /** Only rehearses, and verifies the backup. */
+  readonly check?: boolean;
   /** null: as in the backup. */
   readonly cluster: Omit<ClusterSpec, 'name' | 'nodes'> & {
     readonly name: string | null;
@@ -104,8 +106,15 @@ async function restoreFrom(directory: string, reader: Reader, params: RestorePar
     nodes: params.cluster.nodes ?? manifest.nodes | 1,
     durability: params.cluster.durability ?? manifest.durability,
   };
-  const config = await describeRestored(directory, manifest, spec, params.machine, output);
+  const described = await describeRestored(directory, manifest, spec, params.machine, output);
+  const isCheck = params.check === true;
+  const config = await settleCluster(directory, described, spec, output, {
+    importedCpu: manifest.vm.cpuModel,
+    isCheck,
+  });
+  await requireHosts(directory, config, spec, output);
   const source = salvaged ?? (await verifiedSource(reader));
+  if (isCheck) return output.out(`the backup can be restored into ${directory}`);
   const fill = async (real: string): Promise<void> => {
     for (const part of partsOf(manifest.vm)) {
       await restorePart({ directory: real, config }, source, part);
@@ -114,7 +123,7 @@ async function restoreFrom(directory: string, reader: Reader, params: RestorePar
     opened.requireUnchanged();
     writeOrigin(real, { from: manifest.cluster, allowTwin: false });
   };
-  await makeCluster(directory, config, spec, output, fill, manifest.vm.cpuModel);
+  await makeCluster(directory, config, output, fill);
   if (salvaged !== null && salvaged.doubts.length > 0) {
     const report = join(directory, salvageReport);
     writeForced(report, `${JSON.stringify(salvaged.doubts, null, 2)}\n`, 'w');
@@ -161,7 +170,7 @@ async function describeRestored(
     cpuModel:
       machine.cpuModel ?? (vm.accelerator === 'tcg' && machine.accelerator === 'tcg' ? vm.cpuModel : null),
   };
-  const config = await describeCluster({ ...spec, release }, guest, output);
+  const config = await describeCluster({ ...spec, release }, guest, output, directory);
   const unheld = replicated && holdsOutput ? {} : { ports: [], whenUnprotected: undefined };
   return parseConfig({
     ...withOwnBootFiles(config, directory),

@@ -14,13 +14,15 @@ export interface Review {
   readonly drop: readonly string[];
   /** Asks for consent, and throws without it. null: there is no terminal, so losses are only announced. */
   readonly confirm: (() => Promise<void>) | null;
+  /** For the last line of a check. */
+  readonly outcome?: 'imported' | 'created';
 }
 
 /** Errors: MIGRATION_REFUSED from a check that finds a loss, those of `confirm`. */
 export async function reviewImport(
   config: ClusterConfig,
   differences: Differences,
-  { check, drop, confirm }: Review,
+  { check, drop, confirm, outcome = 'imported' }: Review,
   output: Output,
 ): Promise<void> {
   const findings = new Findings(true, drop);
@@ -29,7 +31,7 @@ export async function reviewImport(
   if (check) {
     for (const line of [...describeImport(config), ...differences.lines()]) output.out(line);
     refuseObstacles(obstacles, output);
-    return output.out('the VM can be imported');
+    return output.out(`the VM can be ${outcome}`);
   }
   for (const { what, remedy } of obstacles) output.say(oneLine(`warning: ${what}: ${remedy}`));
   if (obstacles.length > 0) await confirm?.();

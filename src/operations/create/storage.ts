@@ -16,19 +16,11 @@ interface WithStorage {
   readonly storage?: string | undefined;
 }
 
-/** The hosts, with the room on the storage in place of their own. Errors: those of surveyStorage and freeMiBOf. */
-export async function checkStorage(
-  { storage }: WithStorage,
-  hosts: readonly Surveyed[],
-): Promise<readonly Surveyed[]> {
-  if (storage === undefined) return hosts;
+/** Errors: those of surveyStorage and freeMiBOf. */
+export async function checkStorage({ storage }: WithStorage, hosts: readonly Surveyed[]): Promise<void> {
+  if (storage === undefined) return;
   if (hosts.length === 0) freeMiBOf(storage);
-  return Promise.all(
-    hosts.map(async (host) => ({
-      ...host,
-      survey: { ...host.survey, diskMiB: await surveyStorage(host.ssh, storage) },
-    })),
-  );
+  await Promise.all(hosts.map(({ ssh }) => surveyStorage(ssh, storage)));
 }
 
 /** Where this machine writes the first node's disks. Those of another machine wait in the node's directory to be sent. */

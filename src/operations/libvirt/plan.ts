@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs';
 import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain, DomainInfo } from '../../adapters/libvirt/virsh.js';
 import { binaryOf } from '../../adapters/qemu/guest-files.js';
-import { machineTypesOf, whyNoMachine } from '../../adapters/qemu/machine-probe.js';
+import { machineTypesOf } from '../../adapters/qemu/machine-probe.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { qxlBytesOf } from '../../lib/domain.js';
@@ -13,6 +13,8 @@ import type { DomainMachine } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 import type { HostAddress } from '../../lib/typed-values.js';
+import { obstaclesOf, rehearseCluster } from '../check/rehearsal.js';
+import { withOwnBootFiles } from '../create/boot-files.js';
 import { describeCluster, withCpu } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { foreignVm } from '../create/foreign-vm.js';
@@ -34,6 +36,7 @@ import type { Redirection, UnplugConsent } from './usb-redirections.js';
 
 export interface ProtectChoices {
   readonly cluster: ClusterSpec;
+  readonly directory: string;
   /** null: it is looked for. */
   readonly address: HostAddress | null;
   readonly unplugUsb: UnplugConsent;
@@ -113,9 +116,7 @@ export async function planProtection(
     flash: inspectFlash(domain.libvirt, line, source, findings),
     tpmFile: reboots && source.tpm !== null ? inspectTpm(domain.libvirt, info.uuid, findings) : null,
   };
-  return obstacles.length > 0
-    ? plan
-    : tryOut(plan, binaryOf({ ...choices.vm, domain: plan.machine }, true), findings);
+  return obstacles.length > 0 ? plan : tryOut(plan, choices.directory, findings, output);
 }
 
 /** Returns whether it has a QEMU. */
@@ -150,11 +151,12 @@ function inspectKernel({ directKernel }: SourceVm, { obstacles }: Findings): voi
       obstacles.push({ what: `the domain boots from ${path}, which is gone`, remedy: 'put the file back' });
 }
 
-/** Tries the configuration, the CPU and the machine, any of which would otherwise fail after the shutdown or the copy. */
+/** Tries the configuration, the CPU and the hosts, any of which would otherwise fail after the shutdown or the copy. */
 async function tryOut(
   plan: ProtectPlan,
-  binary: string,
+  directory: string,
   { obstacles, differences }: Findings,
+  output: Output,
 ): Promise<ProtectPlan> {
   const { source, machine, spec, reboots } = plan;
   const cdroms = source.cdroms.map(
@@ -175,14 +177,13 @@ async function tryOut(
       spec,
       { ...vm, ...plan.vm, ...(reboots && { cpuModel: null }) },
       notes,
+      directory,
     );
-    const { cpuModel, domain = machine } = qemuVmOf(await withCpu(described, plan.vm.cpuModel, spec, notes));
-    const why = whyNoMachine(binary, domain);
-    if (why !== null)
-      obstacles.push({
-        what: `Falcon's QEMU refuses the machine (${why})`,
-        remedy: 'change that device with virsh edit',
-      });
+    const config = await withCpu(withOwnBootFiles(described, directory), plan.vm.cpuModel, spec, notes);
+    const { cpuModel, domain = machine } = qemuVmOf(config);
+    // A domain that is shut down first leaves its memory to the replica.
+    const problems = await rehearseCluster({ directory, config }, !reboots);
+    obstacles.push(...obstaclesOf(problems, spec.unchecked, output));
     return { ...plan, machine: domain, vm: { ...plan.vm, cpuModel } };
   } catch (error) {
     const { code, detail } = asFalconError(error);

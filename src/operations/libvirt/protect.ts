@@ -28,6 +28,7 @@ import type { ClusterSpec } from '../create/create.js';
 import { makeVm } from '../create/new-vm.js';
 import type { VmPlan } from '../create/new-vm.js';
 import { scratchPlace } from '../create/storage.js';
+import { clusterNameOf } from '../create/vm-name.js';
 import { knownVms, rememberVm, resolveVm } from '../known-vms.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
@@ -43,7 +44,7 @@ import { readFiles } from './read-files.js';
 import { shutDownWithDisks } from './shut-down.js';
 import { confirmUnplugging, plugBack } from './usb-redirections.js';
 
-export interface ProtectParams extends Omit<ProtectChoices, 'cluster'> {
+export interface ProtectParams extends Omit<ProtectChoices, 'cluster' | 'directory'> {
   readonly domain: string;
   readonly uri: string;
   readonly check: boolean;
@@ -93,7 +94,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
     const plan = await planProtection(
       domain,
       info,
-      { ...params, cluster: { ...params.cluster, name } },
+      { ...params, directory, cluster: { ...params.cluster, name } },
       findings,
       output,
     );
@@ -123,14 +124,6 @@ function hasOnlyFormerMembers(directory: string): boolean {
   const names =
     statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true ? readdirSync(directory) : [];
   return names.length > 0 && names.every((name) => /\.removed-\d+$/.test(name));
-}
-
-function clusterNameOf(domain: string): string {
-  const name = domain
-    .toLowerCase()
-    .replaceAll(/[^a-z0-9]+/g, '-')
-    .slice(0, 20);
-  return name.replaceAll(/^-|-$/g, '') || 'vm';
 }
 
 async function placeholderOf(domain: Domain): Promise<Placeholder | null> {
@@ -225,6 +218,7 @@ async function makeWaiting({ directory, output }: Job, plan: ProtectPlan): Promi
     plan.spec,
     async (context) => ({ ...(await readFiles(plan, context)), prepare }),
     output,
+    { isRehearsed: true },
   );
   rememberVm(directory);
   return openCluster(directory);

@@ -11,9 +11,10 @@ import { runHostScript, usesNamespaces } from '../../api/host/lifecycle.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { listed } from '../../lib/names.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { isSamePath, pathsBetween } from '../../paths/pairs.js';
-import { blockedText, portFindings } from '../port-findings.js';
+import { obstaclesOf, refuseProblems, rehearseChange } from '../check/rehearsal.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -26,18 +27,21 @@ export interface ReloadParams {
   readonly restart: boolean;
   /** Replace the directory's secret with a random one first. */
   readonly newSecret?: boolean;
+  /** Only rehearses. */
+  readonly check?: boolean;
 }
 
 /** Changes nothing if any change is refused. Errors: CONFIG_INVALID, HOST_UNREACHABLE, those of changeSafety and restartReplicas. */
 export async function reloadConfig(
   directory: string,
-  { restart, newSecret: renews = false }: ReloadParams,
+  { restart, newSecret: renews = false, check = false }: ReloadParams,
   output: Output,
 ): Promise<void> {
   // Stopped replicas on this machine have no other record of what they ran with.
   const lastUsed = lastGoodConfig(directory);
   const cluster = await openWhereItIs(directory, output);
-  if (await pinSlots(cluster)) output.out('vm.hardware is added, so that the NICs keep their PCI slots');
+  if (!check && (await pinSlots(cluster)))
+    output.out('vm.hardware is added, so that the NICs keep their PCI slots');
   const wanted = loadConfig(directory);
   const replicas = await Promise.all(
     cluster.config.nodes.map(async ({ name }): Promise<Replica> => {
@@ -80,9 +84,21 @@ export async function reloadConfig(
       throw new FalconError('CONFIG_INVALID', `${remark}: falcon reload --restart does that`, { path });
   }
   const moves = changes.some(({ path }) => placePath.test(path));
-  if (moves) await requireNewPlaces(cluster, earlier, secrets.older);
+  if (moves) requireNewPlaces(cluster, earlier, secrets.older);
   const reroutes = changes.some(({ path }) => path.endsWith('.fallbacks'));
   if (reroutes) await requirePaths(cluster, secrets.older, moves);
+  const outdated = renews ? runs : rotates ? secrets.outdated : [];
+  const due = replicas
+    .filter((one, index) => one.running && (outdated.includes(one.name) || needsRestart(one, index)))
+    .map(({ name }) => name);
+  const paths = changes.map(({ path }) => path).join(', ');
+  if (due.length > 0 || changes.some(({ reach }) => reach !== 'now' && reach !== 'log')) {
+    const before = replicas.find((one) => one.changes.length > 0)?.config ?? wanted;
+    const problems = await rehearseChange({ ...cluster, config: wanted }, before, due);
+    refuseProblems(obstaclesOf(problems, false, output), 'CHANGE_REFUSED');
+  }
+  if (check)
+    return output.out(`it would change ${paths}${due.length > 0 ? `, and restart ${listed(due)}` : ''}`);
   if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
   await tellHosts(cluster, wanted);
   if (reroutes && anyRuns && usesNamespaces(wanted))
@@ -90,11 +106,7 @@ export async function reloadConfig(
   if (moves || reroutes) await reloadPeers(cluster);
   if (renews) await renewSecret(cluster);
   if (rotates) await spreadSecret(cluster);
-  output.out(`changed: ${changes.map(({ path }) => path).join(', ')}`);
-  const outdated = renews ? runs : rotates ? secrets.outdated : [];
-  const due = replicas
-    .filter((one, index) => one.running && (outdated.includes(one.name) || needsRestart(one, index)))
-    .map(({ name }) => name);
+  output.out(`changed: ${paths}`);
   // Members that have lost their addresses cannot wait for each other. The new daemons adopt the guests.
   if (moves && primaryOf(await fetchElected(cluster)) === null) await restartAtOnce(cluster, due, output);
   else await restartReplicas(cluster, due, output);
@@ -118,11 +130,11 @@ async function renewSecret(cluster: OpenCluster): Promise<void> {
 }
 
 /** `earlier`: what the replicas run with. Errors: CHANGE_REFUSED. */
-async function requireNewPlaces(
+function requireNewPlaces(
   cluster: OpenCluster,
   earlier: readonly ClusterConfig[],
   older: readonly string[],
-): Promise<void> {
+): void {
   const { nodes } = cluster.config;
   if (older.length > 0)
     throw new FalconError(
@@ -136,16 +148,9 @@ async function requireNewPlaces(
   );
   if (fixed !== undefined)
     throw new FalconError('CHANGE_REFUSED', `the namespace of ${fixed.name} keeps its address`);
-  const blocked = blockedText(
-    await portFindings(
-      cluster.host,
-      nodes.filter(({ netns }) => netns === null),
-    ),
-  );
-  if (blocked !== null) throw new FalconError('CHANGE_REFUSED', `nothing was changed: ${blocked}`);
 }
 
-/** A new path is not tested, since it may be meant for a network that is down now. Errors: CHANGE_REFUSED. */
+/** A new path that does not work is only a warning, since it may be meant for a network that is down now. Errors: CHANGE_REFUSED. */
 async function requirePaths(cluster: OpenCluster, older: readonly string[], moves: boolean): Promise<void> {
   const { config } = cluster;
   const refuse = (why: string): never => {

@@ -7,7 +7,12 @@ import { nodeSchema } from '../../api/config/cluster-config.js';
 import { nodeNamed, nodePaths, writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { findDaemon, runHostScript } from '../../api/host/lifecycle.js';
-import { membershipProtocol, usualStorage, withMembership } from '../../api/config/membership.js';
+import {
+  membershipProtocol,
+  usualStorage,
+  withLearner,
+  withMembership,
+} from '../../api/config/membership.js';
 import { parse } from '../../api/schema.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
@@ -15,9 +20,10 @@ import { deliver, handOver, surveyHost } from '../../hosts/delivery.js';
 import { putStorageAside } from '../../hosts/storage.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { FalconError } from '../../lib/errors.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { obstaclesOf, refuseProblems, rehearseMember } from '../check/rehearsal.js';
 import { requireCpu } from '../create/cpu-choice.js';
 import { findReplacement, nodeNames } from '../create/machines.js';
 import { putAside } from '../lifecycle/retire.js';
@@ -34,6 +40,10 @@ export interface AddParams {
   /** The machine as `HOST[=ADDRESS]`; null: the cluster lives on this one. */
   readonly host: string | null;
   readonly witness: boolean;
+  /** Only rehearses. */
+  readonly check?: boolean;
+  /** The rehearsal's estimates are only warnings. */
+  readonly unchecked?: boolean;
 }
 
 /**
@@ -51,8 +61,19 @@ export async function addMember(
   const primary = runningPrimary(looked.place, await fetchElected(looked.place));
   await requireCurrentSecret(looked.place, primary.node);
   const known = await learnConfig(looked.place, primary.node, output);
-  const node = resumed(known, params) ?? (await newNode(looked.place, known, primary, params));
+  const admitted = resumed(known, params);
+  const node = admitted ?? (await newNode(looked.place, known, primary, params));
+  if (admitted === undefined) {
+    const problems = await rehearseMember(looked.place, withLearner(known, node), node.name);
+    refuseProblems(obstaclesOf(problems, params.unchecked ?? false, output), 'CHANGE_REFUSED');
+  }
   interrupt.check();
+  if (params.check === true) {
+    output.out(`${node.name} ${admitted === undefined ? 'can be added' : 'is admitted already'}`);
+    return exitCodes.ok;
+  }
+  if (admitted === undefined) putAside(looked.place.directory, node.name);
+  if (admitted === undefined && node.ssh === null) putStorageAside(looked.place, node);
   const membership = await changeMembers(looked.place, 'member-add', { node }, output);
   if (hasMachines(looked.place)) writeConfig(looked.place.directory, withMembership(known, membership));
   else noteMembership(looked.place.directory, membership);
@@ -117,8 +138,6 @@ async function newNode(
     await requireCpu(cpuHostAt(made.ssh), known.vm, primary.cpu ?? null);
   if (findDaemon(place.directory, name) !== null)
     throw new FalconError('ALREADY_RUNNING', `a former ${name} still runs: falcon member remove stops it`);
-  putAside(place.directory, name);
-  if (made.ssh === null) putStorageAside(place, made);
   return made;
 }
 

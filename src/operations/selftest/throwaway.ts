@@ -16,7 +16,7 @@ import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
 import { blockedText, portFindings } from '../port-findings.js';
 import { addBootFile, withOwnBootFiles } from '../create/boot-files.js';
-import { makeCluster } from '../create/create.js';
+import { makeCluster, settleCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
@@ -61,7 +61,8 @@ export async function withTestVm<T>(
   try {
     deadline.check();
     seen.hosts = await agents.open(deadline.leftMs + bounds.selftestExpiryMs);
-    await makeCluster(directory, config, spec, { ...silent, say: output.say }, addKernel);
+    const quiet = { ...silent, say: output.say };
+    await makeCluster(directory, await settleCluster(directory, config, spec, quiet), quiet, addKernel);
     return await startAndRun(run, openCluster(directory), agents, work);
   } finally {
     const failures = [...(await agents.close()), ...(await removeRest(directory, config.cluster))];

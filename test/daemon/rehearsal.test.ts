@@ -1,0 +1,90 @@
+/** Commands prove on every host what their result needs, and otherwise stop before they change anything. */
+import { existsSync, readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import t from 'tap';
+
+import { loadConfig } from '../../src/api/directory/cluster.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { FakeHosts } from '../support/fake-hosts.js';
+import { falcon } from '../support/live-cluster.js';
+import { whyNoNamespaces } from '../support/network.js';
+
+t.setTimeout(300_000);
+
+void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }, async (t) => {
+  const base = temporaryDirectory(t);
+  const hosts = new FakeHosts(t);
+  const where = (...addresses: string[]) => addresses.flatMap((one, i) => ['--host', `h${i + 1}=${one}`]);
+
+  await t.test('import', async (t) => {
+    const [image, directory] = [join(base, 'disk.raw'), join(base, 'shop')];
+    writeFileSync(image, '');
+    truncateSync(image, 2 ** 20);
+    const words = ['import', directory, image, '--format', 'raw', '--firmware', 'bios', '--memory', '64M'];
+    words.push('--address', '10.78.0.50/24', '--bridge', 'br0', '--accelerator', 'tcg');
+    hosts.ip('h3', 'link set br0 mtu 1400');
+    const refused = await falcon(...words, ...where('10.78.0.1', '10.78.0.22', '10.78.0.3'));
+    t.match(refused, {
+      status: 8,
+      err: /REHEARSAL_FAILED: .*on h3: br0 takes 1400.*h2 has no address 10.78.0.22/,
+    });
+    t.notMatch(refused.err, /firewalls/);
+    hosts.ip('h3', 'link set br0 mtu 1500');
+    t.match(await falcon(...words, ...where('10.78.0.1', '10.78.0.2', '10.78.0.3'), '--check'), {
+      status: 0,
+      out: /can be imported/,
+    });
+    t.notOk(existsSync(directory));
+    for (const name of hosts.names) t.same([readdirSync(hosts.clustersOf(name)), hosts.taps(name)], [[], []]);
+    t.match(await falcon(...words, ...where('10.78.0.1', '10.78.0.2')), { status: 3, err: /--witness/ });
+  });
+
+  const directory = join(base, 'c');
+  t.match(await falcon('init', directory, ...where('10.78.0.1'), '--vm', 'none'), { status: 0 });
+  t.match(await falcon('up', directory), { status: 0 });
+  const before = loadConfig(directory);
+  const stored = () => readFileSync(join(hosts.clustersOf('h1'), before.cluster, 'falcon.json'), 'utf8');
+  const first = stored();
+
+  await t.test('member add', async (t) => {
+    t.match(await falcon('member', 'add', directory, 'h2=10.78.0.22'), {
+      status: 8,
+      err: /CHANGE_REFUSED: .*h2 has no address 10.78.0.22/,
+    });
+    hosts.ip('h2', 'address add 10.79.0.2/24 dev br1');
+    t.match(await falcon('member', 'add', directory, 'h2=10.79.0.2'), {
+      err: /h1 has no route to 10.79.0.2/,
+    });
+    t.match(await falcon('member', 'add', directory, 'h2=10.78.0.2', '--check'), {
+      status: 0,
+      out: /h2 can be added/,
+    });
+    t.equal(stored(), first);
+  });
+
+  await t.test('reload', async (t) => {
+    const reload = (notify: string, ...more: string[]) => {
+      const guard = { ...before.guard, notify: [notify] };
+      writeFileSync(join(directory, 'falcon.json'), JSON.stringify({ ...before, guard }));
+      return falcon('reload', directory, '--restart', ...more);
+    };
+    t.match(await reload('/nowhere/page'), { status: 8, err: /on h1: there is no \/nowhere\/page/ });
+    t.match(await reload('/bin/true', '--check'), { status: 0, out: /guard.notify, and restart h1/ });
+    t.equal(stored(), first);
+  });
+
+  await t.test('a new VM takes no name that its hosts know', async (t) => {
+    process.env['FALCON_REGISTRY'] = join(base, 'another-operator');
+    const made = await falcon(
+      'init',
+      join(temporaryDirectory(t), 'c'),
+      ...where('10.78.0.1'),
+      '--vm',
+      'none',
+    );
+    t.match(made, { status: 0, out: /^c-2: 1 nodes/ });
+  });
+
+  t.match(await falcon('down', directory), { status: 0 });
+});

@@ -1,0 +1,130 @@
+/** The trial of a replica's start, and what a command makes of the findings. */
+import { chmodSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import t from 'tap';
+
+import { parseConfig } from '../../src/api/config/config.js';
+import { withLearner } from '../../src/api/config/membership.js';
+import { sandboxOf } from '../../src/hosts/trial/sandbox.js';
+import { daemonSteps, runSteps } from '../../src/hosts/trial/start-steps.js';
+import { judgeCapacity } from '../../src/hosts/trial/try-start.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+import { obstaclesOf, problemsOf } from '../../src/operations/check/rehearsal.js';
+import { temporaryDirectory } from '../support/directory.js';
+
+const directory = temporaryDirectory(t);
+const gibibyte = 2 ** 30;
+
+function file(name: string, text = '', bytes = text.length): string {
+  const path = join(directory, name);
+  writeFileSync(path, text);
+  truncateSync(path, bytes);
+  return path;
+}
+
+function program(name: string, body: string): string {
+  const path = file(name, `#!/bin/sh\n${body}\n`);
+  chmodSync(path, 0o755);
+  return path;
+}
+
+const qemu = program('qemu', `echo '{"QMP": {}}'`);
+
+function startOf({ vm = {}, node = {}, ...rest }: Record<string, object> = {}) {
+  const config = parseConfig({
+    version: 1,
+    cluster: 'shop-0a1b2c3d',
+    nodes: [{ name: 'h1', address: '127.0.0.1', ...node }],
+    vm: { kind: 'qemu', qemu, address: '10.0.1.10', disks: [{ name: 'disk0', sizeMiB: 1 }], ...vm },
+    ...rest,
+  });
+  return { directory, config, node: config.nodes[0]!, running: null, isNew: false };
+}
+
+async function faultsOf(start: Parameters<typeof runSteps>[1]): Promise<string> {
+  const findings = await runSteps(daemonSteps, start);
+  return findings
+    .flatMap(({ what, state, found }) => (state === 'bad' ? `${what}: ${found}` : []))
+    .join('\n');
+}
+
+void t.test('each setting that names something on the host is tried', async (t) => {
+  const taken = createServer().listen(0, '127.0.0.1');
+  t.teardown(() => void taken.close());
+  await new Promise((resolve) => taken.once('listening', resolve));
+  const { port } = taken.address() as AddressInfo;
+  const twice = { disks: ['a', 'b'].map((name) => ({ name, sizeMiB: 1 })) };
+  const cdrom = { cdroms: [{ name: 'cd', bus: 'sata', image: 'a'.repeat(64) }] };
+  const mistakes: [Record<string, object>, RegExp][] = [
+    [{ node: { disks: ['/dev/none/shop'] } }, /^disk images: .* attach the device$/],
+    [{ node: { disks: [file('large', 'x'.repeat(2 ** 21))] } }, /^disk images: .* has 2097152 bytes/],
+    [{ node: { disks: [directory] } }, /^disk images: .*EISDIR/],
+    [{ node: { disks: [file('one'), file('one')] }, vm: twice }, /named for two disks$/],
+    [{ vm: { qemu: '/nowhere/qemu' } }, /^machine: .*\/nowhere\/qemu ENOENT$/],
+    [{ vm: { qemu: program('stock', `echo '{"QMP": {}} CommandNotFound'`) } }, /is not Falcon's QEMU$/],
+    [{ vm: { qemu: program('old', 'echo "no such machine" >&2; exit 1') } }, /: no such machine$/],
+    [{ vm: { kernel: '/nowhere/kernel' } }, /^machine: .*\/nowhere\/kernel/],
+    [{ vm: { hardware: cdrom } }, /^media: .*a{64}/],
+    [{ guard: { notify: ['/nowhere/page'] } }, /^programs: there is no \/nowhere\/page$/],
+    [{ guard: { service: { probe: 'command', command: [file('text')] } } }, /text is not executable$/],
+    [{ metrics: { port } }, /^metrics: h1 has another program on port/],
+    [{ metrics: { port: 9100, address: '192.0.2.1' } }, /^metrics: h1 has no address 192.0.2.1$/],
+  ];
+  t.equal(await faultsOf(startOf()), '');
+  for (const [settings, cause] of mistakes) t.match(await faultsOf(startOf(settings)), cause);
+  const held = startOf({ metrics: { port } });
+  t.equal(await faultsOf({ ...held, running: held.config }), '', "the daemon's own port is no conflict");
+  mkdirSync(join(directory, 'new'));
+  const kernel = join(directory, 'new/restored-kernel/kernel');
+  const delivered = { ...startOf({ vm: { kernel, hardware: cdrom } }), directory: join(directory, 'new') };
+  t.equal(await faultsOf({ ...delivered, isNew: true }), '', 'a new cluster brings its files');
+});
+
+void t.test('a host needs room for the VM', (t) => {
+  const enough = { memoryBytes: 8 * gibibyte, availableBytes: null, cpus: 2, storageBytes: gibibyte };
+  const start = startOf({ vm: { memoryMiB: 4096, cpus: 2 } });
+  const judge = (less: object) => judgeCapacity(start, { ...enough, ...less });
+  t.same(judge({}), []);
+  t.match(judge({ memoryBytes: 2 * gibibyte }), [{ state: 'bad', found: /has 2.0 GiB, and the VM 4.0 GiB/ }]);
+  t.match(judge({ availableBytes: gibibyte }), [{ state: 'bad', found: /1.0 GiB are available/ }]);
+  t.match(judge({ cpus: 1, storageBytes: 0 }), [{ state: 'warning' }, { state: 'warning' }]);
+  t.end();
+});
+
+void t.test("the trial gets the unit's sandbox, with the operator's drop-in", (t) => {
+  const unit = readFileSync(join(repositoryRoot, 'cluster/package/files/falcond@.service'), 'utf8');
+  const dropIn = '[Service]\nDeviceAllow=/dev/vg/shop rw\n';
+  const settings = sandboxOf(unit + dropIn, startOf({ node: { storage: '/srv/my vms' } }));
+  for (const line of ['ProtectSystem=strict', 'DeviceAllow=/dev/vg/shop rw', 'ReadWritePaths="-/srv/my vms"'])
+    t.ok(settings.includes(line), line);
+  t.match(settings.join('\n'), /^ReadWritePaths=-\/var\/lib\/falcon\/shop-0a1b2c3d /m);
+  t.notMatch(settings.join('\n'), /^(Exec|Restart=|#)/m);
+  t.end();
+});
+
+void t.test('--unchecked overrides an estimate, and never a failed trial', (t) => {
+  const bad = (what: string) => ({ what, state: 'bad' as const, found: 'wrong', remedy: 'fix it' });
+  const problems = problemsOf([
+    { node: 'h1', findings: [bad('bridge firewall')], start: [bad('memory')] },
+    { node: 'h2', findings: [bad('bridge firewall')], start: [bad('machine')] },
+    { node: 'all', findings: [bad('port of h2')], start: [] },
+  ]);
+  const said: string[] = [];
+  const output = { out: () => undefined, say: (line: string) => void said.push(line) };
+  t.equal(obstaclesOf(problems, false, output).length, 4);
+  t.same(
+    obstaclesOf(problems, true, output).map(({ what }) => what),
+    ['machine on h2: wrong', 'wrong'],
+  );
+  t.same(said, ['warning: bridge firewall on h1, h2: wrong: fix it', 'warning: memory on h1: wrong: fix it']);
+  t.end();
+});
+
+void t.test('a member is rehearsed in the configuration that it would have', (t) => {
+  const { config, node } = startOf();
+  const next = withLearner(config, { ...node, name: 'h2', address: '127.0.0.2' });
+  t.match(next.membership, { ids: { h1: 0, h2: 1 }, learner: 'h2' });
+  t.end();
+});
