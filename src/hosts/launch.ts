@@ -9,6 +9,7 @@ import { networkInterfaces } from 'node:os';
 import { join, resolve } from 'node:path';
 
 import { joinBridges } from '../adapters/host/bridge.js';
+import { joinUplink } from '../adapters/host/uplink.js';
 import { guestFiles } from '../adapters/qemu/guest-files.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
@@ -119,7 +120,7 @@ async function start(
     // What an unclean stop has left: sockets, pid files, shared memory.
     await stopKeepingGuests(place, nodes, say);
     claimCluster(place);
-    if (needsHosts(place.config, nodes, adopts)) await runHostScript(repositoryRoot, 'up', place.directory);
+    if (needsHosts(place.config, nodes, adopts)) await makeHosts(place);
     for (const node of nodes) joinBridges(tapsOf(place.config, node));
     interrupt.check();
     const launched = nodes.map((node) => spawnDaemon(place.directory, node, adopts));
@@ -131,6 +132,24 @@ async function start(
     await undoStart(place, nodes, { adopts, error }, say);
     throw error;
   }
+}
+
+async function makeHosts({
+  directory,
+  config: { cluster, vm, lan, uplinks = [] },
+}: ClusterPlace): Promise<void> {
+  await runHostScript(repositoryRoot, 'up', directory);
+  const id = cluster.slice(-8);
+  const common = {
+    mtu: vm.kind === 'qemu' ? vm.mtu : 1500,
+    netns: `falcon-${id}-lan`,
+    learning: lan === 'learn',
+  };
+  const joining = uplinks.map(async (port, card) => {
+    const [device, lan] = card === 0 ? [`up${id}`, 'lan0'] : [`up${id}-${card}`, `net${card}`];
+    if (port !== null) await joinUplink({ ...common, device, port, lan });
+  });
+  await Promise.all(joining);
 }
 
 /** A guest that is adopted keeps its taps. */

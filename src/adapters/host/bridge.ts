@@ -192,6 +192,29 @@ export async function onNetwork<T>(port: string, work: (device: string) => Promi
   }
 }
 
+/** Makes a veth pair with one end on the bridge, and the other, of the same name, in `netns`. Errors: TAP_OPEN. */
+export function joinVeth(joined: JoinedTap, netns: string): void {
+  const { tap, mtu } = joined;
+  const kind = kindOf(joined.bridge);
+  ip(
+    'link',
+    'add',
+    tap,
+    'address',
+    highAddress(),
+    'type',
+    'veth',
+    'peer',
+    'name',
+    tap,
+    'mtu',
+    String(mtu),
+    'netns',
+    netns,
+  );
+  attach(joined, kind);
+}
+
 /**
  * A bridge takes the lowest address of what is in it, and the host has its own address on the bridge: were the tap's lower, nobody would find the host until
  * they had forgotten the one before.

@@ -20,7 +20,7 @@ export type HostField = (typeof hostFields)[number];
 
 /** By section. */
 export const vmFields: Readonly<Record<string, readonly string[]>> = {
-  '': ['vmName', 'fabric', 'durability', 'lan', 'firstBoot'],
+  '': ['vmName', 'fabric', 'durability', 'lan', 'uplinks', 'firstBoot'],
   verbs: [
     'timeout',
     'retry',

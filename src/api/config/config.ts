@@ -20,7 +20,7 @@ import {
 } from './cluster-config.js';
 import type { NodeConfig } from './cluster-config.js';
 import { checkDomain } from './domain-config.js';
-import { clusterName, list, text } from '../fields.js';
+import { bridgePort, clusterName, list, text } from '../fields.js';
 import { checkGuard, guardSchema } from './guard-config.js';
 import { checkDevices } from './hardware-config.js';
 import { checkMembership, membershipSchema } from './membership-config.js';
@@ -66,6 +66,11 @@ export const configSchema = z.strictObject({
     .default('flood')
     .describe(
       "`flood`: every replica's tap receives the frames for the VM. `learn`: the switch follows the primary.",
+    ),
+  uplinks: list(bridgePort.nullable(), { min: 1, max: bounds.guestCardsMax })
+    .optional()
+    .describe(
+      "For replicas in network namespaces: this machine's bridge to which each NIC's LAN is joined, or `null`. Absent: the LANs are private.",
     ),
   firstBoot: z
     .enum(['clone', 'each'])
@@ -242,8 +247,12 @@ function checkDisks({ vm, nodes, firstBoot }: ClusterConfig): void {
 }
 
 /** What hosts with addresses of their own cannot share. */
-function checkHosts({ fabric, nodes, vm }: ClusterConfig): void {
+function checkHosts({ fabric, nodes, vm, uplinks }: ClusterConfig): void {
   const cards = cardsOf(vm).length;
+  if (uplinks !== undefined && nodes.some(({ netns }) => netns === null))
+    invalid('uplinks', 'is for replicas in network namespaces; others have nodes[].bridges');
+  if (uplinks !== undefined && uplinks.length > cards)
+    invalid('uplinks', `must not name more than the VM's ${cards} NICs`, uplinks);
   for (const [i, { ssh, netns, bridges }] of nodes.entries()) {
     if (ssh !== null && fabric === 'shm')
       invalid('fabric', `must be "tcp" or "verbs": nodes[${i}] is a machine of its own`, fabric);

@@ -33,7 +33,8 @@ export const protect: Command = {
   about:
     "Run it as root on the domain's host, which must be one of the hosts. It copies the disks, migrates the guest with its\n" +
     'devices and connections, and ends when the VM is protected. After a failure the domain keeps running under libvirt.\n' +
-    'If the command is killed, run it again.',
+    'If the command is killed, run it again.\n\n' +
+    "Without --host it is a trial: all replicas run on this machine, and the guest stays on the domain's bridge.",
   operand: 'DOMAIN',
   placeless: true,
   options: {

@@ -62,7 +62,8 @@ function measureStorage({ node }: Start): string | null {
 }
 
 function joinTrialTaps({ config, node }: Start): string | null {
-  const taps = tapsOf(config, node);
+  const uplinks = (config.uplinks ?? []).filter((bridge) => bridge !== null);
+  const taps = [...tapsOf(config, node), ...uplinks.map((bridge) => ({ bridge, mtu: 1500, learning: true }))];
   for (const joined of taps) {
     const tap = `probe${randomBytes(4).toString('hex')}`;
     // A port with a smaller MTU would lower the bridge's.

@@ -42,6 +42,8 @@ export interface ClusterSpec extends MachinesSpec {
   /** Without machines: how many replicas, and whether each gets a network namespace. */
   readonly nodes: number;
   readonly namespaces: boolean;
+  /** With namespaces: as in the configuration. */
+  readonly uplinks?: readonly (string | null)[] | undefined;
   /** Fields of the configuration, which checks them; null: what suits the hosts. */
   readonly fabric: string | null;
   readonly durability: string | null;
@@ -229,6 +231,7 @@ export async function describeCluster(
     durability: spec.durability,
     // A switch that has learned where the VM is sends what is for it to that host alone.
     lan: spec.lan ?? (own ? 'learn' : 'flood'),
+    ...(spec.uplinks?.some((port) => port !== null) === true && { uplinks: spec.uplinks }),
     // Also with one member: the mode cannot change while the VM runs, and members can.
     output: { release: spec.release ?? (guest !== null ? 'compared' : 'immediate') },
     nodes: describeNodes(spec, found.machines, id),
@@ -285,11 +288,11 @@ function describeNodes(spec: ClusterSpec, machines: readonly Machine[], id: stri
   return Array.from({ length: spec.nodes }, (_, i) => ({ ...describeNode(spec, id, i + 1), ...storage }));
 }
 
-function describeNode({ namespaces, fabric }: ClusterSpec, id: string, number: number): object {
+function describeNode({ namespaces, fabric, uplinks }: ClusterSpec, id: string, number: number): object {
   const name = `h${number}`;
   if (!namespaces) return { name, address: '127.0.0.1', port: localPortBase + number };
-  // On the VM's LAN. Shared memory needs no second path.
-  const fallbacks = (fabric ?? 'shm') === 'shm' ? undefined : [`10.77.254.${number}`];
+  // On the VM's LAN. Shared memory needs no second path, and on a real network these addresses may be taken.
+  const fallbacks = (fabric ?? 'shm') === 'shm' || uplinks?.[0] != null ? undefined : [`10.77.254.${number}`];
   return {
     name,
     address: `10.77.0.${number}`,

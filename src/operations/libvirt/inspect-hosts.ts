@@ -67,7 +67,7 @@ function bridgesOf(xml: DomainXml, obstacles: Obstacle[]): string[] {
 }
 
 /** Before libvirt 11, a hook had to put the tap into its VLAN. */
-function withTapsVlan(port: string, nic: Element): string {
+export function withTapsVlan(port: string, nic: Element): string {
   const tap = attributeOf(nic, 'target', 'dev');
   const vlan = (tap === null ? [] : vlansOf(tap)).find((one) => one !== 1);
   return vlan === undefined || parsePort(port).vlan !== null ? port : portText({ ...parsePort(port), vlan });

@@ -31,6 +31,7 @@ import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
 import { inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
 import { compareDefinitions, inspectStorage } from './inspect-storage.js';
 import type { PlannedDisk } from './inspect-storage.js';
+import { trialNotice, uplinksOf } from './one-machine.js';
 import { planUnplugging, unpluggingLines, withoutRedirections } from './usb-redirections.js';
 import type { Redirection, UnplugConsent } from './usb-redirections.js';
 
@@ -82,6 +83,7 @@ export async function planProtection(
   const storage = await inspectStorage(domain, xml, findings);
   inspectNics(xml, obstacles);
   const hosts = await inspectHosts(xml, choices.cluster, obstacles, output);
+  const uplinks = hosts.spec.machines.length > 0 ? undefined : await uplinksOf(domain.libvirt, xml, output);
   noteHostSettings(xml, hosts.spec.bridges, findings.differences);
   const address = await guestAddress({ domain, xml, live, given: choices.address }, findings, output);
   if (isActive && obstacles.length === 0) await inspectLan(hosts, address.address, obstacles);
@@ -98,7 +100,7 @@ export async function planProtection(
   const definition = reboots ? xml.toString() : withoutRedirections(await domain.xml('migratable'));
   const plan = {
     ...{ reboots, source, definition, redirections },
-    spec: { ...hosts.spec, autoAccelerator: false, holdsAddress: isActive },
+    spec: { ...hosts.spec, uplinks, autoAccelerator: false, holdsAddress: isActive },
     machine: {
       name: info.name,
       origin: nodeNamesOf(hosts.spec)[0] ?? 'h1',
@@ -220,6 +222,9 @@ export function describePlan({
     ...(vm.address === unknownAddress.address ? [] : [`address: ${vm.address}/${vm.prefix}`]),
     ...unpluggingLines(redirections),
     ...(qxlBytesOf(machine) === 0 ? [] : [qxlCost]),
-    ...spec.bridges.map((port, index) => `network: ${source.nics[index]?.mac} on ${port}`),
+    ...(spec.uplinks ?? spec.bridges).map(
+      (port, index) => `network: ${source.nics[index]?.mac} on ${port ?? 'a private LAN'}`,
+    ),
+    ...(spec.machines.length === 0 ? [trialNotice] : []),
   ].map(oneLine);
 }

@@ -15,7 +15,7 @@ import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
 import type { DomainInfo } from '../../adapters/libvirt/virsh.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
-import { openCluster, statusOf } from '../../hosts/open-cluster.js';
+import { hasMachines, openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { Scratch } from '../../import/scratch.js';
@@ -38,6 +38,7 @@ import { estimateCost } from './cost.js';
 import { Findings, refuseObstacles } from '../create/findings.js';
 import { lockDomain, readHandover, removeHandover, writeHandover } from './handover.js';
 import { moveIn, takeBack } from './move-in.js';
+import { trialNotice } from './one-machine.js';
 import { describePlan, planProtection } from './plan.js';
 import type { ProtectPlan, ProtectChoices } from './plan.js';
 import { readFiles } from './read-files.js';
@@ -277,5 +278,7 @@ async function finish({ domain, directory, info, interrupt, output }: Job): Prom
     const stale = placeholder.copied == null ? '' : `; its old disks are stale: ${placeholder.copied}`;
     output.out(`${info.name} is now in Falcon${stale}`);
   }
-  return waitForProtection(cluster, interrupt, output);
+  const code = await waitForProtection(cluster, interrupt, output);
+  if (!hasMachines(cluster)) output.say(`warning: ${trialNotice}`);
+  return code;
 }
