@@ -62,7 +62,7 @@ void t.test('each setting that names something on the host is tried', async (t) 
     [{ node: { disks: [file('large', 'x'.repeat(2 ** 21))] } }, /^disk images: .* has 2097152 bytes/],
     [{ node: { disks: [directory] } }, /^disk images: .*EISDIR/],
     [{ node: { disks: [file('one'), file('one')] }, vm: twice }, /named for two disks$/],
-    [{ vm: { qemu: '/nowhere/qemu' } }, /^machine: .*\/nowhere\/qemu ENOENT$/],
+    [{ vm: { qemu: '/nowhere/qemu' } }, /^machine: ENOENT.*\/nowhere\/qemu/],
     [{ vm: { qemu: program('stock', `echo '{"QMP": {}} CommandNotFound'`) } }, /is not Falcon's QEMU$/],
     [{ vm: { qemu: program('old', 'echo "no such machine" >&2; exit 1') } }, /: no such machine$/],
     [{ vm: { kernel: '/nowhere/kernel' } }, /^machine: .*\/nowhere\/kernel/],

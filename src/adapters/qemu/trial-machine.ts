@@ -1,6 +1,6 @@
 /** Starts a VM's QEMU paused, with the arguments of a real start but empty disks and no network. No guest code runs. */
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { accessSync, constants, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -9,6 +9,7 @@ import { isTpm, mebibyte } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { whyItEnded } from './accelerator.js';
+import { launchCommand, qemuAccess, whyUnconfined } from './confinement.js';
 import { oneEmulated, qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
 
@@ -22,20 +23,25 @@ const memoryMaxMiB = 4096;
 
 const requests = ['qmp_capabilities', 'query-falcon', 'quit'].map((execute) => JSON.stringify({ execute }));
 
-/** The CPU model is not tried, since `probeCpu` does that. Errors: QEMU_FAILED. */
+/** The CPU model is not tried, since `probeCpu` does that. Errors: QEMU_FAILED, those of the file system. */
 export function tryMachine(machine: TrialMachine): void {
   const folder = mkdtempSync(join(tmpdir(), 'falcon-trial-'));
   try {
-    const words = qemuArguments(withoutHost(machine, folder)).map(unconnected);
-    const { status, stdout, stderr, error } = spawnSync(machine.binary, ['-S', ...words], {
+    const { binary } = machine;
+    accessSync(binary, constants.X_OK);
+    const trial = withoutHost(machine, folder);
+    const access =
+      whyUnconfined(binary) === null ? qemuAccess({ ...trial, sockets: [], reopened: [] }) : null;
+    const command = [binary, '-S', ...qemuArguments(trial).map(unconnected)];
+    const { status, stdout, stderr, error } = spawnSync(...launchCommand(command, access), {
       input: `${requests.join('\n')}\n`,
       encoding: 'utf8',
       timeout: bounds.cpuProbeMs,
     });
     if (error !== undefined && status === null) throw new FalconError('QEMU_FAILED', error.message);
-    if (status !== 0) throw new FalconError('QEMU_FAILED', `${machine.binary}: ${whyItEnded(stderr)}`);
+    if (status !== 0) throw new FalconError('QEMU_FAILED', `${binary}: ${whyItEnded(stderr)}`);
     if (!stdout.includes('"QMP"') || stdout.includes('CommandNotFound'))
-      throw new FalconError('QEMU_FAILED', `${machine.binary} is not Falcon's QEMU`);
+      throw new FalconError('QEMU_FAILED', `${binary} is not Falcon's QEMU`);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }

@@ -14,7 +14,7 @@ const remedies: Readonly<Record<Unconfined['cause'], string>> = {
 
 /** Nothing for a host that runs no QEMU, or whose release does not report it. */
 export function qemuConfinementChecks(
-  { unconfined }: HostFacts,
+  { unconfined }: Pick<HostFacts, 'unconfined'>,
   config: ClusterConfig | null,
   node: NodeConfig | null,
 ): Record<string, Judged> {

@@ -1,10 +1,15 @@
 /** Examines the hosts of a configuration. `falcon doctor` prints the result, and commands rehearse with it. */
+import { existsSync } from 'node:fs';
+
 import type { HostFacts } from '../../adapters/host-facts.js';
+import { whyUnconfined } from '../../adapters/qemu/confinement.js';
+import { installedQemu } from '../../adapters/qemu/qemu-version.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import type { ExaminedHost } from '../../hosts/host.js';
 import { asFalconError } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
 import { portFindings } from '../port-findings.js';
+import { qemuConfinementChecks } from './confinement-findings.js';
 import { CpuFindings } from './cpu-findings.js';
 import { compareHosts, findingsOf } from './host-findings.js';
 import { pathFindings } from './path-findings.js';
@@ -79,7 +84,7 @@ export async function examineMachines(cluster: Examined, scope: Scope): Promise<
   return reports;
 }
 
-/** For replicas on this machine. `facts`: null leaves the machine itself out. */
+/** For replicas on this machine. `facts`: null leaves the machine's own settings out, except for QEMU's confinement. */
 export async function examineHere(
   cluster: Examined,
   scope: Scope,
@@ -92,7 +97,7 @@ export async function examineHere(
       return { node: name, findings: [], start: start ?? [] };
     }),
   );
-  if (facts === null) return reports;
+  if (facts === null) return [{ node: allHosts, findings: confinementHere(config), start: [] }, ...reports];
   const outside = scope.nodes.filter(({ netns }) => netns === null);
   const findings = [
     ...findingsOf(facts, config),
@@ -102,6 +107,18 @@ export async function examineHere(
     ...(await rdmaFindings(cluster)),
   ];
   return [{ node: allHosts, findings, start: [] }, ...reports];
+}
+
+function confinementHere(config: ClusterConfig): Finding[] {
+  const binary = installedQemu(config.vm);
+  if (binary === null || !existsSync(binary)) return [];
+  const checks = qemuConfinementChecks({ unconfined: whyUnconfined(binary) }, config, null);
+  return Object.entries(checks).map(([what, [state, found, remedy = '']]) => ({
+    what,
+    state,
+    found,
+    remedy,
+  }));
 }
 
 const untried: Finding = {
