@@ -71,6 +71,7 @@ const steps: Record<string, Step> = {
     await site.shell('kept=in-memory');
     t.match(await site.on('h1', readme('protect')), /^PROTECTED/m);
     t.same(await site.portStates('h2'), ['forwarding', 'forwarding']);
+    t.notMatch(await site.on('h1', `journalctl -u ${units}`), /QEMU_UNCONFINED/, 'the unit permits Landlock');
     t.match(await site.on('h1', readme('health')), /^PROTECTED: the VM tolerates 1 host failure/);
     const page =
       'exec 3<>/dev/tcp/127.0.0.1/8470 && printf "GET / HTTP/1.0\\r\\n\\r\\n" >&3 && head -n 1 <&3';
