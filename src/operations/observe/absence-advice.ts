@@ -5,7 +5,7 @@ import { bounds } from '../../lib/bounds.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered } from '../replicas.js';
-import { combined, directoryOnHosts, run, runWith, watch } from './advice.js';
+import { checkNetwork, combined, directoryOnHosts, run, runWith, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 
 type Absence =
@@ -133,10 +133,10 @@ function disconnectedAdvice(sighting: Sighting, node: string, serves: boolean): 
     name === node && state === 'down' && refused != null;
   const refusal = replicas.flatMap(({ peers }) => peers).find(isRefused)?.refused;
   const action = refusal && refusalActions[refusal.code]?.(node, refusal.detail);
-  // Without a primary, `falcon restart` stops nothing.
-  if (action != null)
-    return { action, ...(serves ? run(sighting, 'restart', '--node', node) : run(sighting, 'doctor')) };
+  if (action != null && serves) return { action, ...run(sighting, 'restart', '--node', node) };
+  // `falcon restart` needs a primary. The restart of a unit keeps its guest.
+  if (action != null) return { action: `${action}, and restart its falcond` };
   const hasJustStarted = replicas.some((one) => one.node === node && one.uptimeMs < bounds.electionWaitMs);
   if (hasJustStarted) return watch(sighting);
-  return { action: `Check the replication network and the firewall of ${node}`, ...run(sighting, 'doctor') };
+  return checkNetwork(sighting, `Check the replication network and the firewall of ${node}`);
 }

@@ -28,6 +28,11 @@ export function watch(place: ClusterPlace): Advice {
   return run(place, 'status', '--watch');
 }
 
+/** `falcon doctor` names the connections that fail, but tries only those between separate hosts. */
+export function checkNetwork(place: ClusterPlace, action: string): Advice {
+  return { action, ...(hasMachines(place) && run(place, 'doctor')) };
+}
+
 /** The cluster's directory as the members' hosts have it. */
 export function directoryOnHosts(place: ClusterPlace): string {
   return hasMachines(place) ? join(hostedClusters, place.config.cluster) : place.directory;

@@ -9,7 +9,7 @@ import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered } from '../replicas.js';
 import { absenceAdvice } from './absence-advice.js';
-import { directoryOnHosts, run, runWith, watch } from './advice.js';
+import { checkNetwork, directoryOnHosts, run, runWith, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 import { concerns, leaderOf } from './survival.js';
 import { awaitedNames } from './wait-reasons.js';
@@ -44,10 +44,8 @@ const faultAdvice: Readonly<Partial<Record<UnreadyCode | 'CPU_MISMATCH', (fault:
   LOG_VOLUME_FAILED: ({ hosts }) => ({ action: `Repair the log's device or mount on ${hosts}` }),
   IMAGE_VOLUME_FAILED: ({ hosts }) => ({ action: `Repair the disk images' device or mount on ${hosts}` }),
   LAN_LINK_DOWN: ({ hosts }) => lanAdvice(hosts),
-  PEER_LINK_DOWN: ({ sighting, hosts }) => ({
-    action: `Check the replication network and the firewall of ${hosts}`,
-    ...run(sighting, 'doctor'),
-  }),
+  PEER_LINK_DOWN: ({ sighting, hosts }) =>
+    checkNetwork(sighting, `Check the replication network and the firewall of ${hosts}`),
   LOG_LAGGING: ({ hosts }) => ({ action: `Relieve the replication link and the log's disk of ${hosts}` }),
   QEMU_HUNG: ({ sighting, hosts, serves }) =>
     serves ? watch(sighting) : { action: `Check ${hosts} for a stopped QEMU process or hung storage` },

@@ -16,7 +16,7 @@ import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
 import { absenceAdvice, ignoranceAdvice } from './absence-advice.js';
-import { run, watch } from './advice.js';
+import { checkNetwork, run, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 import { lanAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
 import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
@@ -134,7 +134,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     verdictAdvice(sighting, primary) ??
     (backups && { command: backups.remedy }) ??
     (unheard.length === 0 ? null : lanAdvice(listed(unheard))) ??
-    (deadPaths.length === 0 ? null : { action: pathAction, ...run(place, 'doctor') }) ??
+    (deadPaths.length === 0 ? null : checkNetwork(place, pathAction)) ??
     slowdownAdvice(sighting, 'STORAGE_SLOW') ??
     slowdownAdvice(sighting, 'LINK_SLOW') ??
     (elections === null ? null : { action: electionsAction, ...run(place, 'events') }) ??

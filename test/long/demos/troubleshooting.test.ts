@@ -208,8 +208,7 @@ const symptoms: Record<string, Symptom> = {
   async 'a path is down'({ clusterId, operator }) {
     await operator.follows({
       act: { asked: /^Check the cable, NICs and switch/, does: failSwitch(clusterId) },
-      quotes: ['the path from h2 (10.0.0.2) to h1 (10.0.0.1) is down', 'Run: falcon doctor /srv/db'],
-      shows: /^(BAD|warn) .*10\.77\.0\.\d/m,
+      quotes: ['the path from h2 (10.0.0.2) to h1 (10.0.0.1) is down'],
     });
     return /is down/;
   },

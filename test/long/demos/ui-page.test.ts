@@ -76,6 +76,7 @@ t.test('names, events and guest output are text', limit, async (t) => {
   vm.serial.push(`\x1b]8;;http://example.invalid/\x07link\x1b]8;;\x07 ${markup}\r\n`);
   for (const id of ['vms', 'title', 'health', 'backups', 'hosts', 'timeline', 'terminal'])
     await page.locator(`#${id}`).getByText(markup).first().waitFor();
+  t.equal(await page.locator('#health p').getByText(markup).count(), 3, 'the reason and all advice');
   t.equal(await page.locator('#planted, b, #terminal [class*=underline]').count(), 0);
   t.equal(await page.title(), `${markup} · Falcon`);
   await page.keyboard.type('ls');
