@@ -43,7 +43,9 @@ const faultAdvice: Readonly<Partial<Record<UnreadyCode | 'CPU_MISMATCH', (fault:
   }),
   LOG_VOLUME_FAILED: ({ hosts }) => ({ action: `Repair the log's device or mount on ${hosts}` }),
   IMAGE_VOLUME_FAILED: ({ hosts }) => ({ action: `Repair the disk images' device or mount on ${hosts}` }),
-  LAN_LINK_DOWN: ({ hosts }) => lanAdvice(hosts),
+  LAN_LINK_DOWN: ({ hosts }) => ({
+    action: `${lanAdvice(hosts).action}. With STP, a new port first takes 30 s to forward`,
+  }),
   PEER_LINK_DOWN: ({ sighting, hosts }) =>
     checkNetwork(sighting, `Check the replication network and the firewall of ${hosts}`),
   LOG_LAGGING: ({ hosts }) => ({ action: `Relieve the replication link and the log's disk of ${hosts}` }),
