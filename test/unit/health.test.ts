@@ -58,6 +58,14 @@ t.test('only a replica that does not run is to be started', (t) => {
   t.end();
 });
 
+t.test('only an error is a cause to remove before a start', (t) => {
+  const actionAfter = (ended: string): string | undefined =>
+    healthOf(onHosts, rowsOf(away).with(2, { ...failed('h3', 'DAEMON_UNREACHABLE'), ended } as never)).action;
+  t.equal(actionAfter('WAL_FULL: op 121'), "Remove the cause of h3's exit (WAL_FULL: op 121)");
+  t.equal(actionAfter('Stopped falcond@demo-0a1b2c3d.service - Falcon replica of demo-0a1b2c3d.'), undefined);
+  t.end();
+});
+
 t.test('a host that ssh does not reach gets no command that needs ssh', (t) => {
   const [silent, denied] = ['No route to host', 'Host key verification failed.'].map(
     (why) => `HOST_UNREACHABLE ${why}`,

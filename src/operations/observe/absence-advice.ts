@@ -80,14 +80,17 @@ export function ignoranceAdvice(sighting: Sighting, nodes: readonly string[]): A
   );
 }
 
+/** The error that has ended a daemon; null: none has. Under systemd, `ended` is also the journal's last line after a stop. */
+export function exitErrorOf(row: StatusRow): string | null {
+  const ended = 'error' in row ? row.ended : null;
+  return ended !== null && /\b[A-Z]+_[A-Z_]+\b|Error|ERROR|terminate called/.test(ended) ? ended : null;
+}
+
 /** A daemon that has ended with an error would do so again. */
 function exitAdvice({ rows }: Sighting, nodes: readonly string[]): Advice | null {
+  const failed = rows.filter((row) => nodes.includes(row.node) && exitErrorOf(row) !== null);
   return combined(
-    ...rows.map((row) =>
-      nodes.includes(row.node) && 'error' in row && row.ended !== null
-        ? { action: `Remove the cause of ${row.node}'s exit (${row.ended})` }
-        : null,
-    ),
+    ...failed.map((row) => ({ action: `Remove the cause of ${row.node}'s exit (${exitErrorOf(row)})` })),
   );
 }
 

@@ -15,7 +15,7 @@ import { bounds } from '../../lib/bounds.js';
 import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
-import { absenceAdvice, ignoranceAdvice } from './absence-advice.js';
+import { absenceAdvice, exitErrorOf, ignoranceAdvice } from './absence-advice.js';
 import { checkNetwork, run, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 import { lanAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
@@ -99,7 +99,7 @@ async function judge(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<
   const absent = rows.filter((_row, i) => fates[i] !== 'unknown').map(({ node }) => node);
   const reason =
     absent.length === rows.length ? 'no replica is running' : `${listed(absent)} are not running`;
-  const causes = rows.some((row) => 'error' in row && row.ended !== null) && { action: 'Remove that cause' };
+  const causes = rows.some((row) => exitErrorOf(row) !== null) && { action: 'Remove that cause' };
   return {
     state: 'DOWN',
     reason: [reason, ...rows.flatMap(endLines)].join('; '),
