@@ -44,6 +44,10 @@ export function remove(element: Element | undefined): void {
   element?.parentNode?.removeChild(element);
 }
 
+export function textOf(element: Element): string {
+  return new XMLSerializer().serializeToString(element);
+}
+
 /** Of a drive, like `vda`. */
 export function targetOf(drive: Element): string {
   return attributeOf(drive, 'target', 'dev') ?? '';

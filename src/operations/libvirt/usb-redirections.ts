@@ -2,7 +2,7 @@
  * The USB redirections that virt-install gives every SPICE guest. Falcon's QEMU has none, so a live move unplugs them. An idle one
  * is an empty port to the guest, which therefore notices nothing.
  */
-import { attributeOf, DomainXml, remove } from '../../adapters/libvirt/domain-xml.js';
+import { attributeOf, DomainXml, remove, textOf } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
@@ -24,7 +24,7 @@ export type UnplugConsent = 'given' | ((question: string) => Promise<boolean>) |
 function redirectionsOf(live: DomainXml): Redirection[] {
   return live.devices('redirdev').map((device) => ({
     alias: attributeOf(device, 'alias', 'name') ?? '',
-    xml: device.toString(),
+    xml: textOf(device),
   }));
 }
 
