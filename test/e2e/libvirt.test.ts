@@ -82,7 +82,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
 
   t.match(await shop.under(shop.unprotect(acceptanceOf(changed))), {
     status: 0,
-    out: /next boot: <description>$.*shop runs under libvirt\nleft on the hosts:(\n.* MiB. Remove it: rm -r \S+){2}\n?$/ms,
+    out: /-original\.xml: <description>$.*shop runs under libvirt\nleft on the hosts:(\n.* MiB. Remove it: rm -r \S+){2}\n?$/ms,
     err: /left out: devices\/serial\/log$/m,
   });
   t.notMatch(await domain.xml('next'), shop.scratch, 'no path of the stored domain is used');
@@ -90,11 +90,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   t.match(await domain.info(), { autostart: true, persistent: true });
   const image = readdirSync(host.images).find((name) => name.endsWith('-disk0.raw'))!;
   t.match(await domain.xml('next'), image, 'its next boot has the newest disk');
-  t.match(
-    await domain.xml('next'),
-    /edited meanwhile.*>327680<.*-disk1\.raw/s,
-    'and the edits and pending changes',
-  );
+  t.match(await domain.xml('next'), />327680<.*-disk1\.raw/s, 'and the pending changes');
   t.equal(statSync(`${host.images}/${image.replace('disk0', 'disk1')}`).size, 8 << 20);
   t.notMatch(await domain.xml('next'), /Falcon|shop\.qcow2/);
   t.notOk(existsSync(`${host.cluster}/falcon.json`), 'the cluster is gone');

@@ -127,7 +127,7 @@ export async function planRelease(
   if (needsReview)
     obstacles.push({ what: why, remedy: `review the definition above, and pass --accept ${digest}` });
   const warnings = warningsOf(release, choices.reboot && restored !== null ? [] : dropped, vm);
-  const notes = notesOf(pending, restored === null ? [] : edits, next.change);
+  const notes = notesOf(pending, edits, restored === null ? savedPath : null, next.change);
   const plan = { release, obstacles, warnings, notes, toReview: needsReview ? reviewed : [] };
   if (obstacles.length > 0) return plan;
   return askLibvirt(libvirt, plan, place.config, { ...choices, images, triesNext: boots.length > 1 });
@@ -191,12 +191,17 @@ async function onThisHost(
   return { xml: xml.toString(), change };
 }
 
-function notesOf(pending: PendingBoot | null, edits: readonly string[], type: TypeChange | null): string[] {
+/** `savedOnly`: the file with the edited definition, if the domain cannot have that. */
+function notesOf(
+  pending: PendingBoot | null,
+  edits: readonly string[],
+  savedOnly: string | null,
+  type: TypeChange | null,
+): string[] {
+  const where = savedOnly === null ? "for the domain's next boot" : `only in ${savedOnly}`;
   return [
     ...(pending === null ? [] : [`pending for the domain's next boot: ${pending.changes.join(', ')}`]),
-    ...(edits.length === 0
-      ? []
-      : [`edited with virsh, and kept for the domain's next boot: ${edits.join(', ')}`]),
+    ...(edits.length === 0 ? [] : [`edited with virsh, and kept ${where}: ${edits.join(', ')}`]),
     ...(type === null
       ? []
       : [`changed: machine type ${type.from} becomes ${type.to}, which libvirt's QEMU has`]),
