@@ -155,6 +155,7 @@ export function machinesIn(directory: string): Record<'kernel' | 'uefi' | 'domai
     devices: [
       { driver: 'virtio-blk-pci', drive: 'disk0', bootindex: 1 },
       { driver: 'ide-cd', drive: 'cdrom0' },
+      { driver: 'isa-serial' },
       { driver: 'virtio-net-pci', mac: macs[0], bootindex: 2 },
       { driver: 'virtio-net-pci', mac: macs[1] },
     ],

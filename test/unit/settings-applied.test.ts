@@ -175,6 +175,7 @@ void t.test("a domain's devices are not changed through vm.hardware, but its boo
   t.same(bootIndexes(machines.domain), ['virtio-blk-pci 1', 'virtio-net-pci 2']);
   const rescue = parseConfig(changed(machines.domain, 'vm.hardware.bootOrder', ['cdrom0', 'disk0']));
   t.same(bootIndexes(rescue), ['virtio-blk-pci 2', 'ide-cd 1']);
+  t.match(guestOf(rescue)!.command.join(), '"chardev":"console"', 'the serial port keeps the console');
 });
 
 void t.test(

@@ -18,9 +18,10 @@ export function optionsOf(settings: Settings): string {
 
 /** The chardevs `console` and `ready` exist. `readyPort`: the name of the virtio port that gets the latter. */
 export function domainDeviceArguments(domain: DomainMachine, devices: Devices, readyPort: string): string[] {
-  const console = domain.devices.find(({ driver }) => driver === 'isa-serial');
-  const ready = domain.devices.find(({ name }) => name === readyPort);
-  const attached = inBootOrder(devicesOf(domain, devices.macs), devices).flatMap((device, index) => {
+  const all = inBootOrder(devicesOf(domain, devices.macs), devices);
+  const console = all.find(({ driver }) => driver === 'isa-serial');
+  const ready = all.find(({ name }) => name === readyPort);
+  const attached = all.flatMap((device, index) => {
     const chardev = device === console ? 'console' : device === ready ? 'ready' : null;
     const backend =
       chardev === null
