@@ -36,7 +36,7 @@ const tagPattern = /([0-9a-f]{24})\.([0-9a-f]{24})\.invalid/;
 const clientHelloMaxBytes = 1024;
 
 function codeOf(nonce: string, secret: Uint8Array): string {
-  return createHmac('sha256', secret).update(`falcon member tag ${nonce}`).digest('hex').slice(0, 24);
+  return createHmac('sha256', secret).update(`member-tag:${nonce}`).digest('hex').slice(0, 24);
 }
 
 /** The server name in a member's ClientHello: a nonce and its HMAC by the secret. Earlier releases ignore it. */
