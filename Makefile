@@ -97,7 +97,7 @@ sanitize: ## run the native tests with sanitizers: SANITIZERS="address thread"
 	@$(PREPARE) typescript cluster/packages test/native/packages
 	@cluster/build/sanitize $(SANITIZERS)
 
-fuzz: ## run libFuzzer: TARGETS="frames entries wal rings checkpoints fabric" SECONDS=60 for each
+fuzz: ## run libFuzzer: TARGETS="frames entries wal rings checkpoints fabric handshake" SECONDS=60 for each
 	@$(PREPARE) cluster/packages test/native/packages cluster/build/fuzz-packages
 	@cluster/build/fuzz $(TARGETS)
 

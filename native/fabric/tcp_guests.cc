@@ -11,6 +11,7 @@ namespace falcon {
 namespace {
 
 constexpr int kAcceptsPerPoll = 16;
+constexpr int kPlacesPerHello = 2;  // a copy may overtake the original
 constexpr Nanoseconds kNoRoomPause = 100 * kMillisecond;
 
 }  // namespace
@@ -96,6 +97,11 @@ bool TcpFabric::HearHello(Guest* guest) {
   if (!IsSound(hello, member_.self, encrypts, member_.token) ||
       WasRetired(At(hello.from), hello.connection))
     return false;
+  // Anyone can repeat a recorded hello. Its copies must not fill the places and evict a member.
+  const auto repeats = [guest](const Guest& other) {
+    return other.here() && other.phase != Guest::Phase::kHello && other.bytes == guest->bytes;
+  };
+  if (std::ranges::count_if(guests_, repeats) >= kPlacesPerHello) return false;
   const TcpChallenge challenge = MakeTcpChallenge(hello);
   size_t sent = 0;
   if (SendTcp(guest->stream.fd(), std::as_bytes(std::span(&challenge, 1)), &sent) !=

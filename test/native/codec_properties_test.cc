@@ -44,6 +44,7 @@ TEST(wal) { Try(kWal); }
 TEST(rings) { Try(kRings); }
 TEST(checkpoints) { Try(kCheckpoints); }
 TEST(fabric_records) { Try(kFabric); }
+TEST(fabric_handshake) { Try(kHandshake); }
 
 }  // namespace
 }  // namespace falcon::fuzz

@@ -84,7 +84,8 @@ struct Target {
   std::vector<Seed> (*seeds)();
 };
 
-extern const Target kFrames, kEntries, kWal, kRings, kCheckpoints, kFabric;
-inline const std::array kTargets = {&kFrames, &kEntries, &kWal, &kRings, &kCheckpoints, &kFabric};
+extern const Target kFrames, kEntries, kWal, kRings, kCheckpoints, kFabric, kHandshake;
+inline const std::array kTargets = {&kFrames,      &kEntries, &kWal,      &kRings,
+                                    &kCheckpoints, &kFabric,  &kHandshake};
 
 }  // namespace falcon::fuzz
