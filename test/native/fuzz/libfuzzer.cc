@@ -1,5 +1,8 @@
 // The entry points of libFuzzer (cluster/build/fuzz). FALCON_FUZZ_TARGET names the target, and its
 // seeds are written into the directory FALCON_FUZZ_SEEDS, if that is set.
+#define DOCTEST_CONFIG_IMPLEMENT
+#include <doctest/doctest.h>
+
 #include <cstdio>
 #include <cstdlib>
 #include <fstream>
@@ -26,6 +29,9 @@ void WriteSeeds(const std::string& directory) {
 }  // namespace
 
 extern "C" int LLVMFuzzerInitialize(int* /*argc*/, char*** /*argv*/) {
+  // The targets share helpers with the tests. In this context, a CHECK that fails aborts.
+  static doctest::Context context;
+  context.setAsDefaultForAssertsOutOfTestCases();
   const char* name = std::getenv("FALCON_FUZZ_TARGET");
   for (const Target* target : falcon::fuzz::kTargets) {
     if (name != nullptr && target->name == name) chosen = target;
