@@ -9,7 +9,7 @@ import { elfFilesIn, missingHardening } from '../support/elf.js';
 
 t.setTimeout(3_000_000);
 
-const compiledHere = /^(build\/native\/falcon\.node|qemu[\d.-]*\/qemu-system-x86_64)$/;
+const compiledHere = /^(build\/native\/.*|qemu[\d.-]*\/qemu-system-x86_64)$/;
 /** Kernels and firmware, which only guests execute. */
 const forGuests = /^(guest|qemu[\d.-]*\/share)\//;
 
@@ -22,7 +22,7 @@ void t.test('the package is hardened', async (t) => {
   const own = join(root, 'usr/lib/falcon');
   const files = elfFilesIn(own).filter((name) => !forGuests.test(name));
   const compiled = files.filter((name) => compiledHere.test(name));
-  t.same(compiled, ['build/native/falcon.node', 'qemu/qemu-system-x86_64']);
+  t.same(compiled, ['build/native/falcon-confine', 'build/native/falcon.node', 'qemu/qemu-system-x86_64']);
   for (const name of compiled) t.same(missingHardening(join(own, name)), [], name);
   // Others chose the flags of the rest, and a small library may have no call to fortify.
   const essential = ['non-executable stack', 'position independence', 'RELRO'];
