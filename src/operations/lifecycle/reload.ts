@@ -67,7 +67,14 @@ export async function reloadConfig(
     requireRotatable(cluster, secrets);
     changes.push({ path: 'secret', reach: 'restart', remark: 'the replicas have another one' });
   }
+  const rehearse = async (before: ClusterConfig, restarted: readonly string[]): Promise<void> => {
+    const problems = await rehearseChange({ ...cluster, config: wanted }, before, restarted);
+    refuseProblems(obstaclesOf(problems, false, output), 'CHANGE_REFUSED');
+  };
   if (changes.length === 0) {
+    const stopped = replicas.filter(({ running }) => !running).map(({ name }) => name);
+    const isEdited = !hasMachines(cluster) && changesOf(lastUsed ?? wanted, wanted).some(isRehearsed);
+    if (stopped.length > 0 && (check || isEdited)) await rehearse(lastUsed ?? wanted, check ? stopped : []);
     output.out('all hosts have this configuration');
     return;
   }
@@ -92,11 +99,8 @@ export async function reloadConfig(
     .filter((one, index) => one.running && (outdated.includes(one.name) || needsRestart(one, index)))
     .map(({ name }) => name);
   const paths = changes.map(({ path }) => path).join(', ');
-  if (due.length > 0 || changes.some(({ reach }) => reach !== 'now' && reach !== 'log')) {
-    const before = replicas.find((one) => one.changes.length > 0)?.config ?? wanted;
-    const problems = await rehearseChange({ ...cluster, config: wanted }, before, due);
-    refuseProblems(obstaclesOf(problems, false, output), 'CHANGE_REFUSED');
-  }
+  if (due.length > 0 || changes.some(isRehearsed))
+    await rehearse(replicas.find((one) => one.changes.length > 0)?.config ?? wanted, due);
   if (check)
     return output.out(`it would change ${paths}${due.length > 0 ? `, and restart ${listed(due)}` : ''}`);
   if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
@@ -110,6 +114,11 @@ export async function reloadConfig(
   // Members that have lost their addresses cannot wait for each other. The new daemons adopt the guests.
   if (moves && primaryOf(await fetchElected(cluster)) === null) await restartAtOnce(cluster, due, output);
   else await restartReplicas(cluster, due, output);
+}
+
+/** The other changes need nothing of a host. */
+function isRehearsed({ reach }: Change): boolean {
+  return reach !== 'now' && reach !== 'log';
 }
 
 const placePath = /^nodes\[(\d+)\]\.(address|port)$/;
