@@ -68,7 +68,7 @@ const samples: readonly (readonly [path: RegExp, ...values: unknown[]])[] = [
   [/\.(learner|origin)$/, 'h2'],
   [/\.ids$/, { h1: 1, h2: 0, h3: 2 }],
   [/\.links$/, ['eth9']],
-  [/\.bridges$/, ['br8', 'br9']],
+  [/\.bridges$|^uplinks$/, ['br8', 'br9']],
   [/\.bootOrder$/, ['cdrom0', 'disk0']],
   [/\.nicModels$/, ['e1000e']],
   [/\.slots$/, { disk0: 29 }],
@@ -162,7 +162,7 @@ export function machinesIn(directory: string): Record<'kernel' | 'uefi' | 'domai
   };
   const service = (settings: object): object => ({ guard: { service: settings } });
   return {
-    kernel: parseConfig({ ...cluster, vm }),
+    kernel: parseConfig({ ...cluster, nodes: cluster.nodes.map((one) => ({ ...one, netns: one.name })), vm }),
     uefi: parseConfig({
       ...{ ...cluster, fabric: 'verbs', membership, ...service({ probe: 'http' }) },
       vm: { ...installed, firmware: 'uefi', hardware: { cdroms, machine: 'q35', uefiCode: digest('1') } },

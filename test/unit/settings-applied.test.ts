@@ -38,6 +38,7 @@ const machines = machinesIn(directory);
 /** Only code with side effects reads these, in that file. Nothing that the guest sees may be listed here. */
 const readElsewhere: Readonly<Record<string, string>> = {
   vmName: 'src/operations/known-vms.ts',
+  uplinks: 'src/hosts/launch.ts',
   'timing.retryMs': 'src/daemon/parts.ts',
   'guard.hardware': 'src/daemon/observe/watch.ts',
   'guard.links': 'src/daemon/observe/watch.ts',
@@ -161,6 +162,15 @@ void t.test('every setting has a value that some machine accepts', async (t) => 
   );
   const never = leaves.map(({ path }) => path).filter((path) => !accepted.includes(path));
   t.same(never, ['version', 'vm.kind', 'fleet']);
+});
+
+void t.test('a witness has no disks and no bridges', async (t) => {
+  const before = parseConfig(changed(machines.uefi, 'nodes[2].vm', false));
+  for (const [field, value] of Object.entries({ disks: ['/a'], storage: '/b', bridges: ['br0', 'br1'] }))
+    t.throws(
+      () => refuseIgnored(parseConfig(changed(before, `nodes[2].${field}`, value)), before),
+      /on a witness/,
+    );
 });
 
 void t.test("a domain's devices are not changed through vm.hardware, but its boot order is", async (t) => {

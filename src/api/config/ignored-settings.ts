@@ -83,6 +83,11 @@ function ofCluster({ fabric, verbs, tcp, nodes, poll, guard: { service } }: Clus
     ...nodes.flatMap(({ rdma }, index) =>
       fabric === 'verbs' ? [] : changedIn(`nodes[${index}].rdma`, rdma, defaultRdma, needsVerbs),
     ),
+    ...nodes.flatMap(({ vm, disks, storage, bridges }, index) =>
+      Object.entries({ disks: disks[0], storage, bridges: bridges[0] }).flatMap(([key, value]) =>
+        ignoredIf(!vm && value !== undefined, `nodes[${index}].${key}`, 'on a witness', true),
+      ),
+    ),
     ...ignoredIf(fabric === 'shm' && !tcp.encrypt, 'tcp.encrypt', 'with the fabric shm'),
     ...ignoredIf(
       poll.mode === 'busy' && poll.spinUs !== parse(pollSchema, {}).spinUs,
