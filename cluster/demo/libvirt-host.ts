@@ -116,7 +116,9 @@ export class LibvirtHost {
 
   private cable(): void {
     try {
-      const id = loadConfig(this.cluster).cluster.slice(-8);
+      const { cluster, uplinks } = loadConfig(this.cluster);
+      if (uplinks !== undefined) return;
+      const id = cluster.slice(-8);
       // A start of all replicas makes the LAN anew.
       if (spawnSync('ip', ['-n', this.netns, 'link', 'show', `up${id}`]).status === 0) return;
       ip(`-n falcon-${id}-lan link show lan0`);

@@ -36,7 +36,16 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   t.equal(await domain.xml('next'), before, 'a check changes nothing');
   t.notOk(existsSync(host.cluster));
 
-  t.match(await shop.under(shop.protect(['--unplug-usb'])), { status: 0, out: /^PROTECTED/m });
+  t.match(await shop.under(shop.protectBesideTap(['--unplug-usb', '--address', `${guestAddress}/24`])), {
+    status: 0,
+    out: /^PROTECTED/m,
+    err: /a trial on one machine/,
+  });
+  t.same(
+    loadConfig(host.cluster).uplinks,
+    ['br0'],
+    'the client reaches it over the bridge that Falcon has joined',
+  );
   const { out: events } = await shop.falcon(['events', host.cluster, '--json']);
   t.match(events, '"decision":"migration"');
   t.notMatch(events, '"decision":"boot"', 'the move is not recorded as a boot');
