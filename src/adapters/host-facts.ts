@@ -178,7 +178,8 @@ export function freeBytes(path: string): number {
   return bavail * bsize;
 }
 
-function existingPart(path: string): string {
+/** The nearest directory above `path` that exists, or itself. */
+export function existingPart(path: string): string {
   return existsSync(path) ? path : existingPart(dirname(path));
 }
 

@@ -88,7 +88,7 @@ export const machineOptions = {
   qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
     type: 'boolean',
-    help: 'skip the checks for a duplicate IP address and for isolated bridges, and only warn of incompatible CPUs, firewall policies and a lack of memory',
+    help: 'skip the checks for a duplicate IP address and for isolated bridges, and only warn of incompatible CPUs, firewall policies and a lack of memory or space',
   },
 } as const satisfies OptionSpecs;
 

@@ -230,7 +230,8 @@ export const hostRequests = {
   'try-start': {
     description: "Try what the replica's start needs of the host, and change nothing.",
     params: ofExamined.extend({
-      needsMemory: z.boolean().default(false).describe("The guest's memory must be available now."),
+      dataBytes: z.int().min(0).default(0).describe("The data that must fit where the VM's disks are."),
+      memory: z.boolean().default(false).describe("The guest's memory must be available now."),
     }),
     result: returns<Finding[]>('a list of what `falcon doctor --json` prints'),
   },

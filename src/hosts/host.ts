@@ -40,6 +40,16 @@ export interface Build {
   readonly qemuVersion?: string | null;
 }
 
+/** What a command is about to take of a host, beyond what is in use. */
+export interface Needs {
+  /** The guest starts next, beside all that runs now. */
+  readonly memory: boolean;
+  /** The data that is copied into its disks. */
+  readonly dataBytes: number;
+}
+
+export const noNeeds: Needs = { memory: false, dataBytes: 0 };
+
 /** What `falcon doctor` and rehearsals ask. None of it changes the host. */
 export type ExaminedHost = Pick<Host, 'facts' | 'tryStart' | 'cpu' | 'probePort' | 'probeRdma'>;
 
@@ -78,8 +88,8 @@ export interface Host {
   /** The same host, as it would be with `config`. An older release goes by the one that it has stored. */
   planning(config: ClusterConfig): ExaminedHost;
   facts(): Promise<HostFacts>;
-  /** Tries what a start of the replica needs. `needsMemory`: its guest starts next. null: its release cannot. */
-  tryStart(needsMemory: boolean): Promise<Finding[] | null>;
+  /** Tries what a start of the replica needs. null: its release cannot. */
+  tryStart(needs?: Needs): Promise<Finding[] | null>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
   /** Errors: those of runPortProbeStep; METHOD_UNKNOWN from an older release. */

@@ -52,6 +52,7 @@ import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
 import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
+import { noNeeds } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
 import { runPortProbeStep } from './port-probe.js';
@@ -226,12 +227,12 @@ export class LocalHost implements Host {
     );
   }
 
-  async tryStart(needsMemory: boolean): Promise<Finding[]> {
+  async tryStart(needs = noNeeds): Promise<Finding[]> {
     const { directory, config } = this.place;
     const isNew = !existsSync(join(directory, 'falcon.json'));
     return tryStart(
       { directory, config, node: this.node, running: await this.runningConfig(), isNew },
-      needsMemory,
+      needs,
     );
   }
 

@@ -18,6 +18,7 @@ import type { Finding } from '../lib/finding.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
+import { noNeeds } from './host.js';
 import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -108,9 +109,9 @@ export class RemoteHost implements Host {
     return new RemoteHost(this.session, this.replica.cluster, this.replica.node, this.bounds, config);
   }
 
-  async tryStart(needsMemory: boolean): Promise<Finding[] | null> {
+  async tryStart(needs = noNeeds): Promise<Finding[] | null> {
     try {
-      return await this.request('try-start', { ...this.examined, needsMemory }, 2 * bounds.hostFactsMs);
+      return await this.request('try-start', { ...this.examined, ...needs }, 2 * bounds.hostFactsMs);
     } catch (error) {
       if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
       throw error;

@@ -68,7 +68,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   secrets: (params) => hostIn(params).secrets(),
   'change-secret': (params) => hostIn(params).changeSecret(params.step, Buffer.from(params.secret, 'hex')),
   facts: (params) => examinedIn(params).facts(),
-  'try-start': async (params) => (await examinedIn(params).tryStart(params.needsMemory)) ?? [],
+  'try-start': async (params) => (await examinedIn(params).tryStart(params)) ?? [],
   installed: (params) => hostIn(params).installed(),
   survey,
   cpu: ({ machineType, ...spec }) =>

@@ -9,7 +9,7 @@ import { parseConfig } from '../../src/api/config/config.js';
 import { withLearner } from '../../src/api/config/membership.js';
 import { sandboxOf } from '../../src/hosts/trial/sandbox.js';
 import { daemonSteps, runSteps } from '../../src/hosts/trial/start-steps.js';
-import { judgeCapacity } from '../../src/hosts/trial/try-start.js';
+import { judgeCapacity } from '../../src/hosts/trial/capacity.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { obstaclesOf, problemsOf } from '../../src/operations/check/rehearsal.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -83,13 +83,15 @@ void t.test('each setting that names something on the host is tried', async (t) 
 });
 
 void t.test('a host needs room for the VM', (t) => {
-  const enough = { memoryBytes: 8 * gibibyte, availableBytes: null, cpus: 2, storageBytes: gibibyte };
-  const start = startOf({ vm: { memoryMiB: 4096, cpus: 2 } });
-  const judge = (less: object) => judgeCapacity(start, { ...enough, ...less });
+  const enough = { memoryBytes: 8 * gibibyte, availableBytes: gibibyte, cpus: 2, diskBytes: gibibyte };
+  const start = startOf({ vm: { memoryMiB: 4096, cpus: 2 }, node: { storage: '/srv' } });
+  const judge = (less: object, needs = {}) =>
+    judgeCapacity(start, { memory: false, dataBytes: 0, ...needs }, { ...enough, ...less });
   t.same(judge({}), []);
   t.match(judge({ memoryBytes: 2 * gibibyte }), [{ state: 'bad', found: /has 2.0 GiB, and the VM 4.0 GiB/ }]);
-  t.match(judge({ availableBytes: gibibyte }), [{ state: 'bad', found: /1.0 GiB are available/ }]);
-  t.match(judge({ cpus: 1, storageBytes: 0 }), [{ state: 'warning' }, { state: 'warning' }]);
+  t.match(judge({}, { memory: true }), [{ state: 'bad', found: /1.0 GiB are available/ }]);
+  t.match(judge({}, { dataBytes: 2 * gibibyte }), [{ state: 'bad', found: /2.0 GiB of data/ }]);
+  t.match(judge({ cpus: 1, diskBytes: 0 }), [{ state: 'warning' }, { state: 'warning' }]);
   t.end();
 });
 

@@ -3,6 +3,7 @@ import { accessSync, closeSync, constants, existsSync, openSync, statSync } from
 import { dirname } from 'node:path';
 
 import { requireFit, requireStorage } from '../../adapters/disks/disk-files.js';
+import { existingPart } from '../../adapters/host-facts.js';
 import { builtBinaryOf, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { MediaCheck } from '../../adapters/qemu/media.js';
 import { uefi } from '../../adapters/qemu/qemu-arguments.js';
@@ -78,10 +79,6 @@ function openDisks(start: Start): string | null {
     } else if (dirname(path) !== dirname(beside)) accessSync(existingPart(path), constants.W_OK);
   }
   return 'they can be opened or created';
-}
-
-function existingPart(path: string): string {
-  return existsSync(path) ? path : existingPart(dirname(path));
 }
 
 /** A running daemon has verified its own. */

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { availableParallelism, freemem, totalmem } from 'node:os';
 import { text } from 'node:stream/consumers';
 
-import { usedBytes } from '../../adapters/host-facts.js';
+import { existingPart, freeBytes, usedBytes } from '../../adapters/host-facts.js';
 import { bridgesHere, joinBridges, leaveBridges } from '../../adapters/host/bridge.js';
 import { parseConfig } from '../../api/config/config.js';
 import { tapsOf } from '../../api/config/taps.js';
@@ -12,7 +12,10 @@ import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import type { Finding } from '../../lib/finding.js';
 import { formatBytes } from '../../lib/units.js';
+import type { Needs } from '../host.js';
 import { freeMiBOf } from '../storage.js';
+import { judgeCapacity } from './capacity.js';
+import type { Capacity } from './capacity.js';
 import { tryConfined } from './sandbox.js';
 import { daemonSteps, runSteps } from './start-steps.js';
 import type { Start, Steps } from './start-steps.js';
@@ -23,11 +26,14 @@ const preparingSteps: Steps = [
   ['bridge ports', joinTrialTaps, "create the bridge on the VM's network, or correct its name"],
 ];
 
-/** `needsMemory`: the guest starts right after the trial, beside all that runs now. */
-export async function tryStart(start: Start, needsMemory: boolean): Promise<Finding[]> {
+export async function tryStart(start: Start, needs: Needs): Promise<Finding[]> {
   const prepared = await runSteps(preparingSteps, start);
   const hasStorage = prepared.some(({ what, state }) => what === 'storage' && state === 'good');
-  return [...capacityFindings(start, needsMemory, hasStorage), ...prepared, ...(await tryAsDaemon(start))];
+  return [
+    ...judgeCapacity(start, needs, capacityOf(start, hasStorage)),
+    ...prepared,
+    ...(await tryAsDaemon(start)),
+  ];
 }
 
 /** A step that fails only in the sandbox has another cause than its error suggests. */
@@ -77,52 +83,13 @@ function joinTrialTaps({ config, node }: Start): string | null {
   return taps.length === 0 ? null : `a tap can join ${taps.map(({ bridge }) => bridge).join(', ')}`;
 }
 
-export interface Capacity {
-  readonly memoryBytes: number;
-  /** null: it does not matter now. */
-  readonly availableBytes: number | null;
-  readonly cpus: number;
-  /** For the VM's disks on `nodes[].storage`; null: they are not there. */
-  readonly storageBytes: number | null;
-}
-
-function capacityFindings(start: Start, needsMemory: boolean, hasStorage: boolean): Finding[] {
-  const { storage } = start.node;
-  return judgeCapacity(start, {
+function capacityOf(start: Start, hasStorage: boolean): Capacity {
+  const folder = disksFolder(start, start.node);
+  const isKnown = start.node.storage === undefined || hasStorage;
+  return {
     memoryBytes: totalmem(),
-    availableBytes: needsMemory ? freemem() : null,
+    availableBytes: freemem(),
     cpus: availableParallelism(),
-    storageBytes:
-      hasStorage && storage !== undefined
-        ? freeMiBOf(storage) * mebibyte + usedBytes(disksFolder(start, start.node))
-        : null,
-  });
-}
-
-/** Lists only what is short. */
-export function judgeCapacity(
-  { config: { vm, nodes }, node, isNew }: Pick<Start, 'config' | 'node' | 'isNew'>,
-  { memoryBytes, availableBytes, cpus, storageBytes }: Capacity,
-): Finding[] {
-  if (vm.kind !== 'qemu' || !node.vm) return [];
-  const guests = isNew && node.ssh === null ? nodes.filter((one) => one.vm).length : 1;
-  const guestBytes = vm.memoryMiB * mebibyte;
-  const diskBytes = vm.disks.reduce((sum, { sizeMiB }) => sum + sizeMiB * mebibyte, 0);
-  const findings: Finding[] = [];
-  const add = (what: string, state: Finding['state'], found: string, remedy: string): void =>
-    void findings.push({ what, state, found, remedy });
-  if (guestBytes > memoryBytes) {
-    const found = `the host has ${formatBytes(memoryBytes)}, and the VM ${formatBytes(guestBytes)}`;
-    add('memory', 'bad', found, 'give the VM less, or use another host');
-  } else if (availableBytes !== null && guests * guestBytes > availableBytes) {
-    const found = `${formatBytes(availableBytes)} are available, and ${formatBytes(guests * guestBytes)} needed`;
-    add('memory', 'bad', found, 'free some memory there');
-  }
-  if (vm.cpus > cpus)
-    add('vCPUs', 'warning', `the host has ${cpus} CPUs, and the VM ${vm.cpus}`, 'give the VM fewer');
-  if (storageBytes !== null && diskBytes > storageBytes) {
-    const found = `it has room for ${formatBytes(storageBytes)}, and the disks can grow to ${formatBytes(diskBytes)}`;
-    add('room on the storage', 'warning', found, 'add space');
-  }
-  return findings;
+    diskBytes: isKnown ? freeBytes(existingPart(folder)) + usedBytes(folder) : Infinity,
+  };
 }

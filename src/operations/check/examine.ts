@@ -5,7 +5,7 @@ import type { HostFacts } from '../../adapters/host-facts.js';
 import { whyUnconfined } from '../../adapters/qemu/confinement.js';
 import { installedQemu } from '../../adapters/qemu/qemu-version.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
-import type { ExaminedHost } from '../../hosts/host.js';
+import type { ExaminedHost, Needs } from '../../hosts/host.js';
 import { asFalconError } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
 import { portFindings } from '../port-findings.js';
@@ -23,8 +23,7 @@ export interface Examined {
 export interface Scope {
   /** The nodes whose hosts and paths are examined. The others only take part as their peers. */
   readonly nodes: readonly NodeConfig[];
-  /** Their guests start next, beside all that runs now. */
-  readonly needsMemory?: boolean;
+  readonly needs?: Needs;
   /** Their hosts have no part of the cluster yet. */
   readonly isNew?: boolean;
 }
@@ -50,7 +49,7 @@ export async function examineMachines(cluster: Examined, scope: Scope): Promise<
     const { name } = node;
     const host = cluster.host(name);
     try {
-      const start = await host.tryStart(scope.needsMemory ?? false);
+      const start = await host.tryStart(scope.needs);
       if (start === null && scope.isNew === true) return { node: name, findings: [untried], start: [] };
       const facts = (known[name] = await host.facts());
       answeredAt = Date.now();
@@ -93,7 +92,7 @@ export async function examineHere(
   const { config } = cluster;
   const reports = await Promise.all(
     scope.nodes.map(async ({ name }): Promise<Report> => {
-      const start = await cluster.host(name).tryStart(scope.needsMemory ?? false);
+      const start = await cluster.host(name).tryStart(scope.needs);
       return { node: name, findings: [], start: start ?? [] };
     }),
   );

@@ -6,9 +6,10 @@ import { hostFacts } from '../../adapters/host-facts.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import type { ExaminedHost } from '../../hosts/host.js';
+import type { ExaminedHost, Needs } from '../../hosts/host.js';
 import { hasMachines, plannedHost } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { capacityTopics } from '../../hosts/trial/capacity.js';
 import { FalconError } from '../../lib/errors.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
@@ -26,11 +27,11 @@ export interface Problem {
   readonly isEstimate: boolean;
 }
 
-/** Of a new cluster. `startsNow`: the command starts its guests too. */
-export async function rehearseCluster(place: ClusterPlace, startsNow: boolean): Promise<Problem[]> {
+/** Of a new cluster. */
+export async function rehearseCluster(place: ClusterPlace, needs: Needs): Promise<Problem[]> {
   const { config } = place;
   const cluster = examined(config, (node) => plannedHost(place, node));
-  const scope = { nodes: config.nodes, needsMemory: startsNow, isNew: true };
+  const scope = { nodes: config.nodes, needs, isNew: true };
   // Replicas on this machine are all alike, and their directory may be made without root.
   return problemsOf(
     await (hasMachines(place)
@@ -49,7 +50,7 @@ export async function rehearseMember(
   const hosts = examined(config, (node) =>
     node.name === name ? plannedHost(place, node) : cluster.host(node.name).planning(config),
   );
-  const scope = { nodes: [nodeNamed(config, name)], needsMemory: true, isNew: true };
+  const scope = { nodes: [nodeNamed(config, name)], needs: { memory: true, dataBytes: 0 }, isNew: true };
   return problemsOf(
     await (hasMachines(place) ? examineMachines(hosts, scope) : examineHere(hosts, scope, null)),
   );
@@ -115,7 +116,9 @@ export function problemsOf(reports: readonly Report[]): Problem[] {
   for (const { node, findings, start } of reports) {
     for (const finding of [...findings, ...start].filter(({ state }) => state !== 'good')) {
       const key = JSON.stringify(finding);
-      const isEstimate = start.includes(finding) ? finding.what === 'memory' : !probes.test(finding.what);
+      const isEstimate = start.includes(finding)
+        ? capacityTopics.some((topic) => topic === finding.what)
+        : !probes.test(finding.what);
       const group = groups.get(key) ?? { finding, nodes: [], isEstimate };
       if (node !== allHosts) group.nodes.push(node);
       groups.set(key, group);

@@ -77,7 +77,7 @@ async function planCloudImage(
   const firmware = boot.firmware === 'uefi' ? 'uefi' : 'bios';
   const { hardware, media } = await newFlash(firmware, params, context);
   const vm = vmSection(params, firmware, disks, { ...hardware, bootOrder: ['disk0'] });
-  return { vm, contents, media, importedCpu: null };
+  return { vm, contents, images: [image], media, importedCpu: null };
 }
 
 async function planInstaller(path: string, params: CreateParams, context: ImportContext): Promise<VmPlan> {

@@ -14,6 +14,7 @@ import type { ClusterConfig } from '../../api/config/config.js';
 import type { VmConfig } from '../../api/config/vm-config.js';
 import { cpuHostAt, thisCpuHost } from '../../hosts/cpu-host.js';
 import { deliver, handOver, holderThere } from '../../hosts/delivery.js';
+import { noNeeds } from '../../hosts/host.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { hexOf, newSecret } from '../../api/directory/secret.js';
@@ -75,7 +76,7 @@ export async function createCluster(
 ): Promise<void> {
   const described = await describeCluster({ ...spec, isNameTyped: false }, guest, output, directory);
   const config = await settleCluster(directory, described, spec, output);
-  if (spec.machines.length > 0) warnOf(await rehearseCluster({ directory, config }, false), output);
+  if (spec.machines.length > 0) warnOf(await rehearseCluster({ directory, config }, noNeeds), output);
   await makeCluster(directory, config, output);
 }
 
@@ -101,14 +102,17 @@ export async function settleCluster(
   return withVmName(await withCpu(accelerated, importedCpu, spec, output), directory);
 }
 
-/** Errors: REHEARSAL_FAILED. */
+/** `dataBytes`: of the disks' content. Errors: REHEARSAL_FAILED. */
 export async function requireHosts(
   directory: string,
   config: ClusterConfig,
-  { unchecked }: ClusterSpec,
+  { unchecked, dataBytes }: { readonly unchecked: boolean; readonly dataBytes: number },
   output: Output,
 ): Promise<void> {
-  const problems = await rehearseCluster({ directory: withoutLinks(directory), config }, false);
+  const problems = await rehearseCluster(
+    { directory: withoutLinks(directory), config },
+    { memory: false, dataBytes },
+  );
   refuseProblems(obstaclesOf(problems, unchecked, output), 'REHEARSAL_FAILED');
 }
 

@@ -140,6 +140,7 @@ async function planVm(vm: ProxmoxVm, params: ImportParams, context: ImportContex
       panicDevice: false,
     },
     contents: () => Promise.resolve([...images, ...tpm]),
+    images,
     media: [...media.filter((medium) => medium !== null), ...flash.media],
     importedCpu: source.cpuModel,
   };

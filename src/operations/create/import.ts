@@ -172,6 +172,7 @@ async function planVm(
   return {
     vm,
     contents: () => Promise.resolve([...images, ...tpm]),
+    images,
     media: [...media, ...flash.media],
     importedCpu: source.cpuModel,
   };

@@ -30,7 +30,7 @@ import {
 import type { ClusterSpec } from './create.js';
 import { reviewImport } from './review.js';
 import type { Review } from './review.js';
-import { firstDisks, scratchPlace } from './storage.js';
+import { dataBytesOf, firstDisks, scratchPlace } from './storage.js';
 import type { Output } from '../output.js';
 
 /** A CD-ROM image or UEFI variables, with the SHA-256 by which the configuration names it. */
@@ -43,6 +43,8 @@ export interface VmPlan {
   readonly vm: object;
   /** The content of each of its disks; null: it starts empty. */
   readonly contents: (config: ClusterConfig) => Promise<readonly (ImageFile | null)[]>;
+  /** Those of `contents` that exist already. */
+  readonly images?: readonly ImageFile[];
   readonly media: readonly Medium[];
   /** The CPU model that the VM had before. */
   readonly importedCpu: string | null;
@@ -86,7 +88,8 @@ export async function makeVm(
     refuseIgnored(whole, null);
     const isCheck = review?.check === true;
     const config = await settleCluster(directory, whole, spec, output, { ...planned, isCheck });
-    if (!isRehearsed) await requireHosts(directory, config, spec, output);
+    const dataBytes = dataBytesOf(planned.images ?? []);
+    if (!isRehearsed) await requireHosts(directory, config, { ...spec, dataBytes }, output);
     if (review !== undefined) await reviewImport(config, differences, review, output);
     if (isCheck) return config;
     interrupt.check();

@@ -25,7 +25,7 @@ import { salvagedSource } from '../archive/salvage.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed, requireHosts, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
-import { firstDisks } from './storage.js';
+import { dataBytesOf, firstDisks } from './storage.js';
 import type { Output } from '../output.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
@@ -112,7 +112,7 @@ async function restoreFrom(directory: string, reader: Reader, params: RestorePar
     importedCpu: manifest.vm.cpuModel,
     isCheck,
   });
-  await requireHosts(directory, config, spec, output);
+  await requireHosts(directory, config, { ...spec, dataBytes: dataBytesOf([{ path: file }]) }, output);
   const source = salvaged ?? (await verifiedSource(reader));
   if (isCheck) return output.out(`the backup can be restored into ${directory}`);
   const fill = async (real: string): Promise<void> => {

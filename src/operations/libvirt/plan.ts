@@ -19,6 +19,7 @@ import { describeCluster, withCpu } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { foreignVm } from '../create/foreign-vm.js';
 import { nodeNamesOf } from '../create/machines.js';
+import { dataBytesOf } from '../create/storage.js';
 import type { Output } from '../output.js';
 import { byReboot } from '../create/findings.js';
 import type { Findings } from '../create/findings.js';
@@ -183,8 +184,9 @@ async function tryOut(
     );
     const config = await withCpu(withOwnBootFiles(described, directory), plan.vm.cpuModel, spec, notes);
     const { cpuModel, domain = machine } = qemuVmOf(config);
+    const dataBytes = dataBytesOf(plan.disks.map(({ label }) => ({ path: label })));
     // A domain that is shut down first leaves its memory to the replica.
-    const problems = await rehearseCluster({ directory, config }, !reboots);
+    const problems = await rehearseCluster({ directory, config }, { memory: !reboots, dataBytes });
     obstacles.push(...obstaclesOf(problems, spec.unchecked, output));
     return { ...plan, machine: domain, vm: { ...plan.vm, cpuModel } };
   } catch (error) {
