@@ -42,8 +42,6 @@ export const defaultBounds = {
 
   // other machines
   sshConnectMs: 10_000,
-  /** STP delays a new bridge port by twice the forward delay, which is 30 s at most. */
-  uplinkForwardingMs: 65_000,
   /** For ssh to print its configuration. */
   sshConfigMs: 2_000,
   /** A machine whose replica the primary does not hear either is waited for so much longer than the primary. */

@@ -196,22 +196,8 @@ export async function onNetwork<T>(port: string, work: (device: string) => Promi
 export function joinVeth(joined: JoinedTap, netns: string): void {
   const { tap, mtu } = joined;
   const kind = kindOf(joined.bridge);
-  ip(
-    'link',
-    'add',
-    tap,
-    'address',
-    highAddress(),
-    'type',
-    'veth',
-    'peer',
-    'name',
-    tap,
-    'mtu',
-    String(mtu),
-    'netns',
-    netns,
-  );
+  const peer = ['peer', 'name', tap, 'mtu', String(mtu), 'netns', netns];
+  ip('link', 'add', tap, 'address', highAddress(), 'type', 'veth', ...peer);
   attach(joined, kind);
 }
 

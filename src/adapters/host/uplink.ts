@@ -1,9 +1,8 @@
 /** Joins the private LAN of a cluster on one machine to a bridge of that machine. */
-import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
-import { waitUntil } from '../../lib/time.js';
 import { ip, joinVeth } from './bridge.js';
+import { SpanningTree } from './spanning-tree.js';
 
 export interface Uplink {
   /** The end on this machine's bridge. It goes away with the namespace. */
@@ -25,10 +24,6 @@ export async function joinUplink({ device, port, mtu, netns, lan, learning }: Up
     ip('-n', netns, 'link', 'set', device, 'type', 'bridge_slave', 'learning', learning ? 'on' : 'off');
     ip('-n', netns, 'link', 'set', device, 'up');
   }
-  const forwards = (): boolean =>
-    !/\bstate (disabled|blocking|listening|learning)\b/.test(
-      says('bridge', 'link', 'show', 'dev', device) ?? '',
-    );
-  if (!(await waitUntil(forwards, { timeoutMs: bounds.uplinkForwardingMs, everyMs: bounds.pollMs })))
+  if (!(await new SpanningTree().awaitForwarding([device], () => undefined)))
     throw new FalconError('TAP_OPEN', `${port} does not forward on its port ${device}`);
 }
