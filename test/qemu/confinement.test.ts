@@ -71,17 +71,18 @@ print(lines.readline())
 `;
 
 void t.test(
-  'QEMU still gets linked disks, passed descriptors and the sockets of backups',
+  'QEMU still gets linked disks, its core, passed descriptors and the sockets of backups',
   { skip },
   async (t) => {
     const [own, other] = [openDirectory(t), openDirectory(t)];
     const path = join(temporaryDirectory(t), 'link');
     symlinkSync(own.file, path);
     const disk = { name: 'disk0', path, beside: `${path}.copy`, bytes: 4096, bus: 'virtio-blk' } as const;
-    const host = new Host(t, { disks: [disk] });
+    const host = new Host(t, { disks: [disk], kernel: null, initrd: null, memoryMiB: 16 });
     await host.guest.prepare(host);
     await host.guest.growDisk(disk.name, 8192);
     t.equal(statSync(own.file).size, 8192);
+    t.ok(statSync(await host.guest.dump(false, 60_000)).size > host.guest.ramBytes, 'a core is written');
 
     const words = ['-c', addDescriptor, join(host.directory, 'qmp.sock'), other.file];
     t.match((await promisify(execFile)('python3', words)).stdout, /"return"/);
