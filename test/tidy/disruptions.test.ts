@@ -75,7 +75,11 @@ const authors: readonly (readonly [pattern: RegExp, modules: readonly string[]])
   [/propose\(\s*entryKinds\.vmBoot/, ['engine/vm/boots']],
   [/\{\s*halt(: '|: state| \})/, ['engine/vm/power']],
   [/write\(\{[^}]*content: '(outdated|partial|empty)'/, ['engine/vm/disk-record']],
-  [/'(system_powerdown|system_reset|quit|falcon-freeze)'/, ['adapters/qemu/qemu']],
+  // A trial's QEMU has no guest.
+  [
+    /'(system_powerdown|system_reset|quit|falcon-freeze)'/,
+    ['adapters/qemu/qemu', 'adapters/qemu/trial-machine'],
+  ],
   [/^(?=[^]*\bfindQemu\()[^]*\bsignal(Process)?\(/, ['api/host/lifecycle', 'lib/guest-processes']],
   [
     /\.run\('(destroy|shutdown|reset|reboot)'/,
@@ -157,7 +161,7 @@ void t.test('units and package scripts end no guest', async (t) => {
   t.match(textOf('cluster/package/files/falcond@.service'), /^KillMode=process$/m);
   for (const path of sourceFiles(['cluster/package/files']))
     t.notMatch(
-      readFileSync(path, 'utf8').replace(/^\s*(#|echo ).*/gm, ''),
+      readFileSync(path, 'utf8').replace(/^\s*(#|(\/bin\/)?echo ).*/gm, ''),
       /\b(p?kill|killall)\b|falcon (destroy|discard|reset)|falcon down(?!.* --node )|--force/,
       relative(repositoryRoot, path),
     );
