@@ -1,5 +1,5 @@
 /** What a host receives is private, and the directory of a replica reaches the package's scripts as text. */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -77,4 +77,17 @@ void t.test("the package's scripts take the directory as text, also from a file 
     t.same(run('. run/shop.env; falcon "$FALCON_DIR"'), [directory, ''], 'the scripts of 0.3.0 source it');
   }
   t.same(readdirSync(folder).sort(), ['falcon', 'run'], 'no command has run');
+});
+
+void t.test("only a QEMU of Falcon's users keeps the package from being removed", async (t) => {
+  const folder = temporaryDirectory(t);
+  shell(folder, 'mkdir -p proc/self proc/7 && ln -s /usr/lib/falcon/qemu/qemu-system-x86_64 proc/7/exe');
+  writeFileSync(join(folder, 'proc/self/uid_map'), '0 0 4294967295\n');
+  const prerm = readFileSync(join(repositoryRoot, 'cluster/package/files/prerm'), 'utf8');
+  const statusFor = (uid: number): number | null => {
+    writeFileSync(join(folder, 'proc/7/status'), `Name:\tqemu\nUid:\t${uid}\t${uid}\n`);
+    const script = prerm.replaceAll(/\/(run|proc)\//g, '$1/');
+    return spawnSync('sh', ['-c', script, 'sh', 'remove'], { cwd: folder }).status;
+  };
+  t.same([0, 0x7012_3456, 1000, 65_534].map(statusFor), [1, 1, 0, 0]);
 });
