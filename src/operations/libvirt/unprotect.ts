@@ -20,6 +20,7 @@ import {
 } from 'node:fs';
 import { connect } from 'node:net';
 import { dirname } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 
 import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import {
@@ -38,6 +39,7 @@ import { diskPlaces, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { formerNodes } from '../../api/config/membership.js';
 import { boundsOf } from '../../api/config/timeouts.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
@@ -134,6 +136,7 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     for (const { path } of release.blanks ?? []) output.out(`create: ${path}`);
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
+    await requireSameShape(job.cluster, primary);
     approveRelease(job.cluster, release);
     writeHandover(job.cluster, node, release);
     await moveOrContinue(job, params.reboot);
@@ -156,6 +159,16 @@ async function leaveAlone(cluster: OpenCluster, node: NodeConfig, output: Output
   for (const { name } of others.toSorted((a, b) => order(a) - order(b)))
     await removeMember(cluster.directory, name, asProgress);
   return openCluster(cluster.directory);
+}
+
+/** A reboot applies pending changes, and the guest may then write to a disk that the plan would create empty. Errors: MIGRATION_REFUSED. */
+async function requireSameShape(cluster: OpenCluster, planned: ReplicaStatus): Promise<void> {
+  const { shape } = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
+  if (!isDeepStrictEqual([shape?.id, shape?.pending], [planned.shape?.id, planned.shape?.pending]))
+    throw new FalconError(
+      'MIGRATION_REFUSED',
+      "the VM's hardware has changed meanwhile; run this command again",
+    );
 }
 
 function inodeOf(path: string): number | null {
