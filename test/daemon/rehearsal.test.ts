@@ -1,5 +1,5 @@
 /** Commands prove on every host what their result needs, and otherwise stop before they change anything. */
-import { existsSync, readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -35,6 +35,15 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
       status: 0,
       out: /can be imported/,
     });
+    // A veth stands in for the VLAN device, which not every kernel has.
+    hosts.ip('h3', 'link add eth0.20 type veth peer name other');
+    hosts.ip('h3', 'address add 10.20.0.3/24 dev eth0.20');
+    const tagged = words.map((word) => (word === 'br0' ? 'br0:20' : word));
+    t.match(await falcon(...tagged, ...where('10.78.0.1', '10.78.0.2', '10.78.0.3'), '--unchecked'), {
+      status: 8,
+      err: /on h3: eth0.20 has an address of this host/,
+    });
+    t.notMatch(hosts.ip('h1', 'link show'), /br0v20|eth0\.20/, 'a trial makes no bridge for the VLAN');
     t.notOk(existsSync(directory));
     for (const name of hosts.names) t.same([readdirSync(hosts.clustersOf(name)), hosts.taps(name)], [[], []]);
     t.match(await falcon(...words, ...where('10.78.0.1', '10.78.0.2')), { status: 3, err: /--witness/ });
@@ -72,6 +81,15 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
     t.match(await reload('/nowhere/page'), { status: 8, err: /on h1: there is no \/nowhere\/page/ });
     t.match(await reload('/bin/true', '--check'), { status: 0, out: /guard.notify, and restart h1/ });
     t.equal(stored(), first);
+    const script = join(base, 'page');
+    writeFileSync(script, '#!/bin/sh\n', { mode: 0o755 });
+    t.match(await reload(script), { status: 0 });
+    rmSync(script);
+    t.match(
+      await reload(script, '--new-secret', '--check'),
+      { status: 0 },
+      'a harmless fault blocks nothing',
+    );
   });
 
   await t.test('a new VM takes no name that its hosts know', async (t) => {

@@ -137,8 +137,7 @@ function makeVlanBridge(port: BridgePort): string {
   try {
     for (const { ifname } of missingUplinks(port, all)) {
       const device = `${ifname}.${port.vlan}`;
-      const master = named(device)?.master ?? name;
-      if (master !== name) throw new FalconError('TAP_OPEN', `${device} is a port of ${master}`);
+      requireUnused(named(device), name);
       if (named(device) === undefined)
         ip('link', 'add', 'link', ifname, 'name', device, 'type', 'vlan', 'id', String(port.vlan));
     }
@@ -157,6 +156,28 @@ function makeVlanBridge(port: BridgePort): string {
     ip('link', 'set', `${ifname}.${port.vlan}`, 'up', 'master', name);
   ip('link', 'set', name, 'up');
   return name;
+}
+
+/** The host would lose an address on a device that joins a bridge. Errors: TAP_OPEN. */
+function requireUnused(device: Link | undefined, bridge: string): void {
+  if (device === undefined || device.master === bridge) return;
+  const { ifname, master } = device;
+  if (master !== undefined) throw new FalconError('TAP_OPEN', `${ifname} is a port of ${master}`);
+  if ((says('ip', '-brief', 'address', 'show', 'dev', ifname, 'scope', 'global') ?? '').includes('/'))
+    throw new FalconError('TAP_OPEN', `${ifname} has an address of this host`);
+}
+
+/** What a trial may join in place of `port`. It makes no bridge for a VLAN, since that would stay. Errors: TAP_OPEN. */
+export function trialPortFor(port: string): string {
+  const parsed = parsePort(port);
+  if (kindOf(port) !== 'plain' || parsed.vlan === null) return port;
+  const all = links();
+  for (const { ifname } of missingUplinks(parsed, all))
+    requireUnused(
+      all.find((link) => link.ifname === `${ifname}.${parsed.vlan}`),
+      vlanBridgeOf(parsed),
+    );
+  return parsed.bridge;
 }
 
 /** A port that leads out of the host: not one of a guest, a container, a probe or Proxmox VE's firewall. */

@@ -40,10 +40,14 @@ export type Steps = readonly (readonly [what: string, step: Step, remedy: string
 export const daemonSteps: Steps = [
   ['disk images', openDisks, 'correct nodes[].disks or nodes[].storage, or provide the disks'],
   ['media', verifyMedia, 'put the image into the media folder on every host'],
-  ['machine', startMachine, "correct the VM's settings, or install what is missing"],
+  ['boot files', findBootFiles, 'install it on every host, or correct its path'],
+  ['machine', startMachine, "correct the VM's devices, or vm.qemu"],
   ['programs', findPrograms, 'install it on every host, or correct its path'],
   ['metrics', bindMetrics, 'correct metrics.address or metrics.port'],
 ];
+
+/** A daemon starts although these fail. */
+export const optionalSteps: readonly string[] = ['programs', 'metrics'];
 
 export async function runSteps(steps: Steps, start: Start): Promise<Finding[]> {
   const findings: Finding[] = [];
@@ -91,23 +95,35 @@ async function verifyMedia(start: Start): Promise<string | null> {
   return digests.length === 0 ? null : 'they match their digests';
 }
 
-function startMachine(start: Start): string | null {
+/** Those that the host has to provide. */
+function kernelFilesOf(start: Start, vm: QemuVmConfig): (string | null)[] {
+  const isDelivered = (path: string): boolean =>
+    start.isNew && dirname(path) === bootDirectory(start.directory);
+  return [vm.kernel, vm.initrd].map((path) =>
+    path === null || vm.firmware !== 'kernel' || isDelivered(path) ? null : path,
+  );
+}
+
+function findBootFiles(start: Start): string | null {
   const vm = guestOf(start);
   if (vm === null) return null;
   if (vm.disks.some(isTpm) && !hasSwtpm()) throw new FalconError('QEMU_FAILED', 'a TPM needs swtpm');
   const hasFlash = existsSync(nodePaths(start.directory, start.node.name).uefi);
   if (vm.firmware === 'uefi' && vm.hardware?.uefiCode === undefined && !hasFlash && !existsSync(uefi.code))
     throw new FalconError('QEMU_FAILED', `UEFI needs the package ovmf: there is no ${uefi.code}`);
-  const fileOf = (path: string | null): string | null => {
-    if (path === null || vm.firmware !== 'kernel') return null;
-    if (start.isNew && dirname(path) === bootDirectory(start.directory)) return null;
-    accessSync(path, constants.R_OK);
-    return path;
-  };
-  const [kernel, initrd] = [fileOf(vm.kernel), fileOf(vm.initrd)];
+  const files = [vm.qemu, ...kernelFilesOf(start, vm)].filter((path) => path !== null);
+  for (const path of files) accessSync(path, constants.R_OK);
+  return files.length === 0 ? null : files.join(', ');
+}
+
+function startMachine(start: Start): string | null {
+  const vm = guestOf(start);
+  if (vm === null) return null;
+  const [kernel = null, initrd = null] = kernelFilesOf(start, vm);
   const binary = builtBinaryOf(vm);
-  // In a source tree, the first start builds it.
-  if (binary === null) return null;
+  // In a source tree, the first start builds QEMU. A missing file has been reported.
+  if (binary === null || [binary, kernel, initrd].some((path) => path !== null && !existsSync(path)))
+    return null;
   tryMachine({
     ...vm,
     ...{ binary, kernel, initrd, append: kernelAppend(kernel ?? '', vm.append) },

@@ -4,7 +4,7 @@ import { availableParallelism, freemem, totalmem } from 'node:os';
 import { text } from 'node:stream/consumers';
 
 import { existingPart, freeBytes, usedBytes } from '../../adapters/host-facts.js';
-import { bridgesHere, joinBridges, leaveBridges } from '../../adapters/host/bridge.js';
+import { bridgesHere, joinBridges, leaveBridges, trialPortFor } from '../../adapters/host/bridge.js';
 import { parseConfig } from '../../api/config/config.js';
 import { tapsOf } from '../../api/config/taps.js';
 import { disksFolder, nodeNamed } from '../../api/directory/cluster.js';
@@ -39,11 +39,16 @@ export async function tryStart(start: Start, needs: Needs): Promise<Finding[]> {
 /** A step that fails only in the sandbox has another cause than its error suggests. */
 async function tryAsDaemon(start: Start): Promise<Finding[]> {
   const confined = await tryConfined(start);
-  if (confined?.every(({ state }) => state === 'good') === true) return confined;
-  if (confined !== null && start.node.netns !== null) return confined;
-  const direct = await runSteps(daemonSteps, start);
+  if (confined === null) return runSteps(daemonSteps, start);
+  if (start.node.netns !== null) return confined;
+  // QEMU never runs with more rights than the daemon would give it.
+  const failed = confined.filter(({ what, state }) => state === 'bad' && what !== 'machine');
+  const direct = await runSteps(
+    daemonSteps.filter(([step]) => failed.some(({ what }) => what === step)),
+    start,
+  );
   const remedy = `allow that with systemctl edit falcond@${start.config.cluster}: docs/operating/install.md`;
-  return (confined ?? direct).map((finding) =>
+  return confined.map((finding) =>
     finding.state === 'bad' && direct.some(({ what, state }) => what === finding.what && state === 'good')
       ? { ...finding, found: `the unit's sandbox prevents it: ${finding.found}`, remedy }
       : finding,
@@ -75,7 +80,7 @@ function joinTrialTaps({ config, node }: Start): string | null {
     // A port with a smaller MTU would lower the bridge's.
     const { mtu } = bridgesHere().find(({ name }) => name === parsePort(joined.bridge).bridge) ?? joined;
     try {
-      joinBridges([{ ...joined, tap, mtu }]);
+      joinBridges([{ ...joined, bridge: trialPortFor(joined.bridge), tap, mtu }]);
     } finally {
       leaveBridges([tap]);
     }

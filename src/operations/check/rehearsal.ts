@@ -10,6 +10,7 @@ import type { ExaminedHost, Needs } from '../../hosts/host.js';
 import { hasMachines, plannedHost } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { capacityTopics } from '../../hosts/trial/capacity.js';
+import { optionalSteps } from '../../hosts/trial/start-steps.js';
 import { FalconError } from '../../lib/errors.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
@@ -23,8 +24,8 @@ export interface Problem {
   readonly state: Finding['state'];
   readonly what: string;
   readonly remedy: string;
-  /** It was inferred from the host's settings, and not tried. `--unchecked` overrides it. */
-  readonly isEstimate: boolean;
+  /** It was inferred and not tried, or a replica runs despite it. `--unchecked` overrides it. */
+  readonly canOverride: boolean;
 }
 
 /** Of a new cluster. */
@@ -75,7 +76,8 @@ export async function rehearseChange(
         .flatMap((one) => [...one.findings, ...one.start]);
       const isNew = (finding: Finding): boolean => !known.some((one) => isSame(one, finding));
       const counts = (finding: Finding): boolean =>
-        isNew(finding) || (finding.state === 'bad' && restarted.includes(node));
+        isNew(finding) ||
+        (finding.state === 'bad' && restarted.includes(node) && !optionalSteps.includes(finding.what));
       return { node, findings: findings.filter(isNew), start: start.filter(counts) };
     }),
   );
@@ -105,7 +107,7 @@ function examined(config: ClusterConfig, hostOf: (node: NodeConfig) => ExaminedH
 interface Group {
   readonly finding: Finding;
   readonly nodes: string[];
-  readonly isEstimate: boolean;
+  readonly canOverride: boolean;
 }
 
 const probes = /^(reach$|port of |RDMA (port|write) )/;
@@ -116,19 +118,19 @@ export function problemsOf(reports: readonly Report[]): Problem[] {
   for (const { node, findings, start } of reports) {
     for (const finding of [...findings, ...start].filter(({ state }) => state !== 'good')) {
       const key = JSON.stringify(finding);
-      const isEstimate = start.includes(finding)
-        ? capacityTopics.some((topic) => topic === finding.what)
+      const canOverride = start.includes(finding)
+        ? [...capacityTopics, ...optionalSteps].includes(finding.what)
         : !probes.test(finding.what);
-      const group = groups.get(key) ?? { finding, nodes: [], isEstimate };
+      const group = groups.get(key) ?? { finding, nodes: [], canOverride };
       if (node !== allHosts) group.nodes.push(node);
       groups.set(key, group);
     }
   }
-  return [...groups.values()].map(({ finding, nodes, isEstimate }) => ({
+  return [...groups.values()].map(({ finding, nodes, canOverride }) => ({
     state: finding.state,
     what: describe(finding, nodes),
     remedy: finding.remedy,
-    isEstimate,
+    canOverride,
   }));
 }
 
@@ -140,7 +142,9 @@ function describe(finding: Finding, nodes: readonly string[]): string {
 
 /** Prints the warnings, and returns the rest.  */
 export function obstaclesOf(problems: readonly Problem[], unchecked: boolean, output: Output): Problem[] {
-  const obstacles = problems.filter(({ state, isEstimate }) => state === 'bad' && !(unchecked && isEstimate));
+  const obstacles = problems.filter(
+    ({ state, canOverride }) => state === 'bad' && !(unchecked && canOverride),
+  );
   warnOf(
     problems.filter((problem) => !obstacles.includes(problem)),
     output,
