@@ -51,8 +51,16 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
 
   const directory = join(base, 'c');
   t.match(await falcon('init', directory, ...where('10.78.0.1'), '--vm', 'none'), { status: 0 });
-  t.match(await falcon('up', directory), { status: 0 });
   const before = loadConfig(directory);
+  const reload = (notify: string, ...more: string[]) => {
+    const guard = { ...before.guard, notify: [notify] };
+    writeFileSync(join(directory, 'falcon.json'), JSON.stringify({ ...before, guard }));
+    return falcon('reload', directory, '--restart', ...more);
+  };
+  const script = join(base, 'page');
+  writeFileSync(script, '#!/bin/sh\n', { mode: 0o755 });
+  t.match(await reload(script), { status: 0 });
+  t.match(await falcon('up', directory), { status: 0 });
   const stored = () => readFileSync(join(hosts.clustersOf('h1'), before.cluster, 'falcon.json'), 'utf8');
   const first = stored();
 
@@ -73,17 +81,9 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
   });
 
   await t.test('reload', async (t) => {
-    const reload = (notify: string, ...more: string[]) => {
-      const guard = { ...before.guard, notify: [notify] };
-      writeFileSync(join(directory, 'falcon.json'), JSON.stringify({ ...before, guard }));
-      return falcon('reload', directory, '--restart', ...more);
-    };
     t.match(await reload('/nowhere/page'), { status: 8, err: /on h1: there is no \/nowhere\/page/ });
     t.match(await reload('/bin/true', '--check'), { status: 0, out: /guard.notify, and restart h1/ });
     t.equal(stored(), first);
-    const script = join(base, 'page');
-    writeFileSync(script, '#!/bin/sh\n', { mode: 0o755 });
-    t.match(await reload(script), { status: 0 });
     rmSync(script);
     t.match(
       await reload(script, '--new-secret', '--check'),
