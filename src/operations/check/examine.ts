@@ -8,6 +8,7 @@ import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import type { ExaminedHost, Needs } from '../../hosts/host.js';
 import { asFalconError } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
+import { falconCommand } from '../../lib/shell.js';
 import { portFindings } from '../port-findings.js';
 import { qemuConfinementChecks } from './confinement-findings.js';
 import { CpuFindings } from './cpu-findings.js';
@@ -129,7 +130,8 @@ const untried: Finding = {
 
 function unreached(error: unknown): Finding {
   const { code, message } = asFalconError(error);
-  const remedy = code === 'HOST_UNREACHABLE' ? 'see whether ssh reaches it' : `see falcon help ${code}`;
+  const remedy =
+    code === 'HOST_UNREACHABLE' ? 'see whether ssh reaches it' : `see ${falconCommand('help', code)}`;
   return { what: 'reach', state: 'bad', found: message, remedy };
 }
 

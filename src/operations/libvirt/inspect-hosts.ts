@@ -2,15 +2,11 @@
 import { vlansOf } from '../../adapters/host/bridge.js';
 import { attributeOf, childrenOf, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
-import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { holderThere } from '../../hosts/delivery.js';
 import { isHere } from '../../hosts/launch.js';
 import { ownAddressAt } from '../../hosts/ssh.js';
 import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
-import { parseAddress } from '../../lib/typed-values.js';
-import type { HostAddress } from '../../lib/typed-values.js';
-import { readTrimmed } from '../../lib/optional-file.js';
 import type { ClusterSpec } from '../create/create.js';
 import { findMachines } from '../create/machines.js';
 import type { Output } from '../output.js';
@@ -104,27 +100,4 @@ export async function inspectLan(
       what: `the guest does not answer on ${bridge} of ${apart.join(', ')}, so clients would lose it in a failover`,
       remedy: anotherBridge,
     });
-}
-
-/** Of the first NIC, as the guest's agent, libvirt's DHCP server or this host's ARP table has it. */
-export async function findAddress(
-  domain: Domain,
-  xml: DomainXml,
-  obstacles: Obstacle[],
-): Promise<HostAddress> {
-  const [nic] = xml.devices('interface');
-  const mac = nic === undefined ? null : attributeOf(nic, 'mac', 'address');
-  for (const source of mac === null ? [] : ['agent', 'lease', 'arp']) {
-    const table = await domain.run('domifaddr', '--full', '--source', source).catch(() => '');
-    const row = table.split('\n').find((line) => line.includes(mac!) && line.includes(' ipv4 '));
-    const address = row?.trim().split(/\s+/).at(-1);
-    // ARP knows no prefix.
-    if (address !== undefined) return parseAddress(address.replace(/\/(0|31|32)$/, ''));
-  }
-  // libvirt skips entries that are being confirmed, and some of its releases cannot read a newer kernel's table.
-  const neighbours = (readTrimmed('/proc/net/arp') ?? '').split('\n').map((line) => line.split(/\s+/));
-  const [known] = neighbours.find(([, , flags, hardware]) => flags !== '0x0' && hardware === mac) ?? [];
-  if (known !== undefined) return parseAddress(known);
-  obstacles.push({ what: "the guest's IPv4 address is unknown", remedy: 'pass --address ADDRESS/BITS' });
-  return { address: '0.0.0.0', prefix: 24 };
 }
