@@ -120,12 +120,13 @@ function peersOf(one: Surveyed, all: readonly Surveyed[]): string[] {
  */
 async function withLanAddress(one: Surveyed, peers: readonly string[], output?: Output): Promise<Surveyed> {
   const { ssh, survey: found } = one;
+  const loopback = found.address !== null && isLoopback(found.address) ? found.address : null;
   if (isReachable(found.address)) return one;
   const sources = (await Promise.all(peers.map((peer) => routeFrom(ssh, peer)))).filter(isReachable);
   const address = sources.find((source) => source !== one.address) ?? sources[0];
   if (address !== undefined) return { ...one, survey: { ...found, address } };
-  if (peers.length > 0 && one.address !== null && found.address !== null && isLoopback(found.address))
-    output?.say(`warning: ${ssh} is the loopback address ${found.address}, so it has only ${one.address}`);
+  if (peers.length > 0 && one.address !== null && loopback !== null)
+    output?.say(`warning: ${ssh} is the loopback address ${loopback}, so it has only ${one.address}`);
   return one;
 }
 
