@@ -174,6 +174,8 @@ export function sectionObjections(section: Section, settings: Settings): string[
   });
 }
 
+export const driverNames: readonly string[] = Object.keys(drivers);
+
 export function deviceObjections(device: Settings): string[] {
   const driver = String(device['driver']);
   return Object.hasOwn(drivers, driver) ? objections(device, drivers[driver]!) : ['it is not supported'];

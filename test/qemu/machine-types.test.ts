@@ -1,10 +1,11 @@
-/** Ubuntu's machine types are those of QEMU under other names. */
+/** QEMU has the machine types and the devices that a domain may have. */
 import { execFileSync } from 'node:child_process';
 import { closeSync, openSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import t from 'tap';
 
+import { driverNames } from '../../src/lib/domain.js';
 import { isNewer, machineVersionOf, ubuntuMachines } from '../../src/lib/machine-types.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, qemuBinary } from './lab.js';
@@ -49,4 +50,11 @@ void t.test('each has the hardware of the type that it stands for', { skip: cann
   for (const type of types)
     t.equal(hardwareOf(type), hardwareOf(type.replace(/[a-z]+$/, machineVersionOf(type)!)), type);
   t.not(hardwareOf('pc-q35-bionic'), hardwareOf('pc-q35-jammy'), 'versions can be told apart');
+});
+
+void t.test('each device that a domain may have is built', { skip: cannotRun() }, async (t) => {
+  const built = qemu('-device help');
+  // Only the builds with SPICE have QXL.
+  const missing = driverNames.filter((name) => !name.startsWith('qxl') && !built.includes(`"${name}"`));
+  t.same(missing, []);
 });
