@@ -171,7 +171,7 @@ t.test('reload changes the secret and the addresses while the cluster serves', a
   const move = (to: string): void =>
     cluster.configure(({ nodes }) => ({ nodes: nodes.map((node) => ({ ...node, address: to })) }));
   move('192.0.2.1');
-  t.match(await reload('--restart'), { status: 8, err: /nothing was changed: h1 does not have the address/ });
+  t.match(await reload('--restart'), { status: 8, err: /nothing was changed: h1 has no address 192.0.2.1/ });
   move('127.0.0.2');
   t.match(await reload('--restart'), { status: 0 });
   t.match((await cluster.primary()).peers, Array(2).fill({ address: /^127\.0\.0\.2/, connected: true }));
