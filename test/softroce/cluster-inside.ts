@@ -13,7 +13,7 @@ import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { callDaemon } from '../../src/api/admin/client.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
-import type { Finding } from '../../src/operations/check/host-findings.js';
+import type { Finding } from '../../src/lib/finding.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

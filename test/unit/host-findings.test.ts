@@ -8,7 +8,7 @@ import type { HostFacts } from '../../src/adapters/host-facts.js';
 import { zonesIn } from '../../src/adapters/host/confinement.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';
-import type { Finding } from '../../src/operations/check/host-findings.js';
+import type { Finding } from '../../src/lib/finding.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const gibibyte = 2 ** 30;

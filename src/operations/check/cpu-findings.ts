@@ -5,7 +5,7 @@ import type { CpuHost } from '../../hosts/cpu-host.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
 import { dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';
 import type { CpuReport, Vcpu } from '../../lib/cpu.js';
-import type { Finding } from './host-findings.js';
+import type { Finding } from '../../lib/finding.js';
 
 export class CpuFindings {
   private readonly vm: VmConfig;

@@ -12,7 +12,7 @@ import { falconCommand } from '../../lib/shell.js';
 import { portFindings } from '../port-findings.js';
 import { qemuConfinementChecks } from './confinement-findings.js';
 import { CpuFindings } from './cpu-findings.js';
-import { compareHosts, findingsOf } from './host-findings.js';
+import { asFindings, compareHosts, findingsOf } from './host-findings.js';
 import { pathFindings } from './path-findings.js';
 import { rdmaFindings } from './rdma-findings.js';
 
@@ -112,13 +112,7 @@ export async function examineHere(
 function confinementHere(config: ClusterConfig): Finding[] {
   const binary = installedQemu(config.vm);
   if (binary === null || !existsSync(binary)) return [];
-  const checks = qemuConfinementChecks({ unconfined: whyUnconfined(binary) }, config, null);
-  return Object.entries(checks).map(([what, [state, found, remedy = '']]) => ({
-    what,
-    state,
-    found,
-    remedy,
-  }));
+  return asFindings(qemuConfinementChecks({ unconfined: whyUnconfined(binary) }, config, null));
 }
 
 const untried: Finding = {

@@ -4,21 +4,13 @@ import { logBytesOf } from '../../api/config/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
+import type { Finding } from '../../lib/finding.js';
 import { isNewer } from '../../lib/machine-types.js';
 import { formatBytes } from '../../lib/units.js';
 import { bridgeChecks } from './bridge-findings.js';
 import { qemuConfinementChecks } from './confinement-findings.js';
 import { confinementChecks, nodeJs } from './platform-findings.js';
 import type { Judged } from './platform-findings.js';
-
-export interface Finding {
-  readonly what: string;
-  /** bad: no replica can live here. warning: it can, and something will be worse than it could be. */
-  readonly state: 'good' | 'warning' | 'bad';
-  readonly found: string;
-  /** Empty: there is nothing to do. */
-  readonly remedy: string;
-}
 
 const notNeeded: Judged = ['good', 'not needed on a witness'];
 
@@ -66,6 +58,10 @@ export function findingsOf(
     RDMA: rdma(facts, config, node),
     ...(node === null ? {} : { "VM's network": network(facts, config, node) }),
   };
+  return asFindings(checks);
+}
+
+export function asFindings(checks: Readonly<Record<string, Judged>>): Finding[] {
   return Object.entries(checks).map(([what, [state, found, remedy = '']]) => ({
     what,
     state,

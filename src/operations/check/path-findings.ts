@@ -2,7 +2,7 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
-import type { Finding } from './host-findings.js';
+import type { Finding } from '../../lib/finding.js';
 
 /** `hosts`: by node, of those that have answered. None if replication shares the VM's network, or has a fallback. */
 export function pathFindings(

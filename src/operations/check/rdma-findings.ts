@@ -7,7 +7,7 @@ import type { RdmaEndpoint } from '../../hosts/rdma-probe.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import type { Finding } from './host-findings.js';
+import type { Finding } from '../../lib/finding.js';
 
 type ProbeHost = Pick<Host, 'probeRdma'>;
 

@@ -3,7 +3,7 @@ import { verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
 import { unreadyTexts } from '../../health/faults.js';
 import type { UnreadyCode } from '../../health/faults.js';
-import type { Finding } from './host-findings.js';
+import type { Finding } from '../../lib/finding.js';
 import { primaryOf } from '../replicas.js';
 
 export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
