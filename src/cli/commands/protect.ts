@@ -19,7 +19,7 @@ const { host, witness, bridge, nodes, fabric, durability, lan } = clusterOptions
 
 const sharedOptions = {
   connect: { type: 'string', value: 'URI', fallback: 'qemu:///system', help: "this host's libvirt" },
-  check: { type: 'boolean', help: 'only print the plan, and each obstacle with its remedy' },
+  check: { type: 'boolean', help: 'only rehearse, and print the plan and each obstacle with its remedy' },
 } as const satisfies OptionSpecs;
 
 function pathOf(options: Options, name: string): string | null {

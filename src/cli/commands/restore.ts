@@ -28,7 +28,10 @@ export const restore: Command = {
   operand: 'FILE',
   creates: true,
   options: {
-    check: { type: 'boolean', help: 'verify the backup, and restore nothing' },
+    check: {
+      type: 'boolean',
+      help: 'verify the backup, with DIR also rehearse on the hosts, and restore nothing',
+    },
     salvage: {
       type: 'boolean',
       help: 'restore what can be read of a damaged backup, and list what is doubtful',
