@@ -310,12 +310,12 @@ export function checkRoom({ path, bytes }: DiskPlace): void {
  */
 export function growImage(place: DiskPlace): void {
   const { path, bytes } = place;
-  requireFit(place);
+  requireSize(place);
   if (statSync(path).isFile() && sizeOf(path) !== bytes) truncateSync(path, bytes);
 }
 
 /** Whether `growImage` would succeed. Errors: DISK_FAILED. */
-export function requireFit({ path, bytes }: DiskPlace): void {
+export function requireSize({ path, bytes }: DiskPlace): void {
   const found = sizeOf(path);
   if (statSync(path).isFile() ? found <= bytes || isZero(path, bytes, found) : found >= bytes) return;
   throw new FalconError('DISK_FAILED', `${path} has ${found} bytes, and the VM's disk ${bytes}`);

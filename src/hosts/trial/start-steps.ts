@@ -2,7 +2,7 @@
 import { accessSync, closeSync, constants, existsSync, openSync, statSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { requireFit, requireStorage } from '../../adapters/disks/disk-files.js';
+import { requireSize, requireStorage } from '../../adapters/disks/disk-files.js';
 import { existingPart } from '../../adapters/host-facts.js';
 import { builtBinaryOf, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { MediaCheck } from '../../adapters/qemu/media.js';
@@ -79,7 +79,7 @@ function openDisks(start: Start): string | null {
       throw new FalconError('DISK_FAILED', `${path} is named for two disks`);
     if (existsSync(path)) {
       closeSync(openSync(path, 'r+'));
-      requireFit(disk);
+      requireSize(disk);
     } else if (dirname(path) !== dirname(beside)) accessSync(existingPart(path), constants.W_OK);
   }
   return 'they can be opened or created';

@@ -7,7 +7,7 @@ import { answered, primaryOf } from '../replicas.js';
 const textFor = (node: string): string => `waiting for the spanning tree (STP) of the bridge on ${node}`;
 
 /** null: no replica reports a blocked port. */
-export function blockedText(rows: readonly StatusRow[]): string | null {
+export function stpWaitText(rows: readonly StatusRow[]): string | null {
   const blocked = answered(rows).find(({ blockedPort }) => blockedPort !== undefined);
   return blocked === undefined ? null : textFor(blocked.node);
 }

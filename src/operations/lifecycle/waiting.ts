@@ -15,7 +15,7 @@ import { monotonicMs } from '../../lib/time.js';
 import { nameOfVm } from '../known-vms.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
-import { blockedText, BridgeWait } from './bridge-wait.js';
+import { stpWaitText, BridgeWait } from './bridge-wait.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
@@ -155,7 +155,7 @@ export async function waitForReplica(
         'START_FAILED',
         `no initial sync after ${Math.round(limitMs / 1000)} s: ${state}`,
       );
-    progress.report(syncStatus(primaryOf(rows)) ?? blockedText(own) ?? `waiting for ${node.name} to join`);
+    progress.report(syncStatus(primaryOf(rows)) ?? stpWaitText(own) ?? `waiting for ${node.name} to join`);
     await interrupt.pause(boundsOf(place).pollMs);
   }
 }
