@@ -23,6 +23,7 @@ import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { IdlePace } from './idle-pace.js';
 import { Connections } from './members/connections.js';
+import { decodeControlEntry } from './members/control-rules.js';
 import { withLatencies } from './deadlines.js';
 import { Detection } from './members/detection.js';
 import { Effects } from './effects.js';
@@ -412,9 +413,7 @@ export class ReplicaEngine {
       case 'control':
         if (event.kind === entryKinds.outputCheck) return this.vm.onEntry(event);
         this.ports.reader?.committed(event);
-        if (event.kind === entryKinds.safety) this.safety.onEntry(event.payload);
-        if (event.kind === entryKinds.safety) this.membership.onEntry(event.payload);
-        return this.vm.onEntry(event);
+        return event.kind === entryKinds.safety ? this.onControlEntry(event) : this.vm.onEntry(event);
       case 'caught-up':
         this.failovers.caughtUp(event.at);
         return this.vm.onCaughtUp(event.view);
@@ -433,6 +432,13 @@ export class ReplicaEngine {
       default:
         return this.vm.onPlaneEvent(event);
     }
+  }
+
+  private onControlEntry(event: Extract<PlaneEvent, { type: 'control' }>): void {
+    const entry = decodeControlEntry(event.payload, this.safety.committedDurability);
+    if (entry?.type === 'safety') this.safety.onEntry(entry.change);
+    if (entry?.type === 'membership') this.membership.learn(entry.membership);
+    this.vm.onEntry(event, entry?.type === 'record' ? entry.record : null);
   }
 
   private onControlMessage(from: NodeId, bytes: Uint8Array, now: number): void {

@@ -9,6 +9,7 @@ import { ProtectionWatch } from '../guest/announcements.js';
 import { bootModes } from '../guest/boot-policy.js';
 import { areKnownToDiffer, withDiskDifferences } from '../guest/disk-differences.js';
 import type { EndReason } from '../guest/disruptions.js';
+import type { RecordEntry } from '../guest/record.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -347,7 +348,8 @@ export class ReplicatedVm {
     this.surveyCluster(this.ports.plane.progress());
   }
 
-  onEntry(event: Extract<PlaneEvent, { type: 'control' }>): void {
+  /** `change` is the decoded payload, if the entry changes the cluster record. */
+  onEntry(event: Extract<PlaneEvent, { type: 'control' }>, change: RecordEntry | null = null): void {
     const { outputs, roster, transfer, keeper, record, disks, lastSync, power } = this.parts;
     const { kind, op, view, payload } = event;
     if (kind === entryKinds.outputCheck) return outputs.onCheck(view, op, payload);
@@ -369,13 +371,12 @@ export class ReplicatedVm {
         inSync.onEntry(view, payload);
         roster.unlogged.setCommitted(view, leads);
         return keeper.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
-      case entryKinds.safety: {
-        const halt = record.onEntry(payload)?.halt;
-        if (halt === undefined) return;
+      case entryKinds.safety:
+        if (change !== null) record.onEntry(change);
+        if (change?.halt === undefined) return;
         disks?.noteServed(view, op);
         if (leads) lastSync?.halted(view, op);
-        return power.halted(op, halt, view, leads);
-      }
+        return power.halted(op, change.halt, view, leads);
       default:
         return;
     }

@@ -2,13 +2,14 @@
 import { memberNamed } from '../../src/consensus/membership.js';
 import type { MemberChange } from '../../src/consensus/membership.js';
 import { advanceRecovery } from '../../src/engine/recovery.js';
+import { ReplicatedValue } from '../../src/engine/members/replicated-value.js';
 import { SharedMembership } from '../../src/engine/members/shared-membership.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { compareVersions } from '../../src/wire/membership.js';
+import { compareVersions, isMembership } from '../../src/wire/membership.js';
 import { Drill } from './drill.js';
 import * as engine from './engine.js';
-import { exchange } from './exchange.js';
+import { spy } from './events.js';
 import { changeMembers, seatMember } from './members.js';
 import { killAny, killTolerated } from './mishaps.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
@@ -94,17 +95,13 @@ export async function withDeaths(
   deaths: 'tolerated' | 'any',
 ): Promise<void> {
   let steps = 0;
-  const counted = (method: 'propose' | 'learn'): (() => void) =>
-    exchange(
-      SharedMembership.prototype,
-      method,
-      (before) =>
-        function (this: SharedMembership, membership) {
-          if (compareVersions(membership, this.current) > 0) steps++;
-          before.call(this, membership);
-        },
-    );
-  const hooks = [counted('propose'), counted('learn')];
+  const count = (next: unknown, current: unknown): void => {
+    if (isMembership(next) && isMembership(current) && compareVersions(next, current) > 0) steps++;
+  };
+  const hooks = [
+    spy(SharedMembership.prototype, 'propose', ({ current }, next) => count(next, current)),
+    spy(ReplicatedValue.prototype, 'learn', ({ stored }, next) => count(next, stored)),
+  ];
   try {
     await drill.interrupt(operation, () => steps >= step);
   } finally {

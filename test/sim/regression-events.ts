@@ -57,10 +57,10 @@ export const witnessStandsAfterRefusal: Observer = (occurred) => [
 export const changesShareCount: Observer = (occurred) => [
   spy(SafetyChange.prototype, 'tick', (change, now, leads) => {
     const { count, next } = change.state;
-    if (next === null || now < change['nextAt']) return;
-    const reports = change['others'].map((member) => change['peerStates'].get(member));
-    if (!reports.every((report) => report?.view === leads && report.state.count === count)) return;
-    if (reports.some((report) => !sameSafety(report!.state.next ?? next, next))) occurred();
+    if (next === null || now < change['value']['nextAt']) return;
+    const reports = change['others'].map((member) => change['value'].reports.get(member));
+    if (!reports.every((report) => report?.view === leads && report.value.count === count)) return;
+    if (reports.some((report) => !sameSafety(report!.value.next ?? next, next))) occurred();
   }),
 ];
 

@@ -15,7 +15,12 @@ const announced = (leaseMs: number) => ({ count: 1, inForce, next: { ...inForce,
 function stepWith(backupsLeaseMs: number) {
   const entries: Uint8Array[] = [];
   const plane = { propose: (_kind: number, entry: Uint8Array) => entries.push(entry) };
-  const ports = { plane, clock: { now: () => 0 }, latency: { slowestMs: 0 }, peers: { connected: [] } };
+  const ports = {
+    plane,
+    clock: { now: () => 0 },
+    latency: { slowestMs: 0 },
+    peers: { connected: new Set() },
+  };
   const options = { core: { self: 0, members: [0, 1, 2] }, safety: announced(50) };
   const change = new SafetyChange(options as never, ports as never);
   const view = 1;

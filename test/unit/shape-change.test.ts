@@ -1,11 +1,12 @@
 /** What a primary proposes for a change of the VM's shape, against a cluster record whose log and peers the test plays. */
-import { pack } from 'msgpackr';
+import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
 import type { Peers } from '../../src/engine/members/peers.js';
 import { ShapeChange } from '../../src/engine/vm/shape-change.js';
 import { SharedRecord } from '../../src/engine/members/shared-record.js';
 import type { EngineOptions } from '../../src/engine/types.js';
+import type { RecordEntry } from '../../src/guest/record.js';
 import { mailTags, verdictProtocol } from '../../src/wire/engine-mail.js';
 
 const view = 4;
@@ -26,7 +27,7 @@ t.test(
       { core: { self: 0, members: [0, 1, 2] }, reportIntervalMs: 0 } as unknown as EngineOptions,
       {
         plane,
-        peers: { connected: [] } as unknown as Peers,
+        peers: { connected: new Set() } as unknown as Peers,
         clock: { now: () => 0 },
         log: () => undefined,
         stopped: () => false,
@@ -37,7 +38,7 @@ t.test(
     );
     const commit = async (now = 0): Promise<void> => {
       record.tick(now, view);
-      for (const entry of proposed.splice(0)) record.onEntry(entry);
+      for (const entry of proposed.splice(0)) record.onEntry(unpack(entry) as RecordEntry);
       await record.idle();
     };
     const shape = new ShapeChange(small, record);

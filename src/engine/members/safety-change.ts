@@ -4,78 +4,67 @@
  * step to any other member. The primary completes the change once all members have reported it, or aborts it
  * after a timeout.
  */
-import { pack } from 'msgpackr';
-
-import {
-  applied,
-  decodeSafetyEntry,
-  decodeSafetyState,
-  encodeSafetyEntry,
-  encodeSafetyState,
-  forces,
-  isNewer,
-  ledBy,
-  sameSafety,
-  versionFor,
-} from '../../consensus/safety.js';
-import type { Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
+import { applied, forces, ledBy, sameSafety, versionFor } from '../../consensus/safety.js';
+import type { Durability, Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { mailTags } from '../../wire/engine-mail.js';
-import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
 import { changeTimeoutMs } from '../deadlines.js';
 import type { FsyncTimes } from '../deadlines.js';
-import { StoreJob } from '../store-job.js';
-import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
+import { encodeControlEntry, safetyRule } from './control-rules.js';
 import type { Peers } from './peers.js';
+import { ReplicatedValue } from './replicated-value.js';
+import type { ValuePorts } from './replicated-value.js';
 
 export interface SafetyPorts
-  extends StoreJobPorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced' | 'protocolOf'> {
+  extends ValuePorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced' | 'protocolOf'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;
   readonly peers: Pick<Peers, 'connected' | 'reaches'>;
   readonly latency: FsyncTimes;
   /** Called when the lease and the election timeouts may have changed. */
   retimed(): void;
-  view(): View;
 }
 
 export class SafetyChange {
-  state: SafetyState;
   private readonly core: EngineOptions['core'];
   private readonly ports: SafetyPorts;
-  /** The state of the safety settings that each peer has reported over its current connection. */
-  private readonly peerStates = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
+  /** A committed step takes effect once it is stored, and until then the change waits for this member. */
+  private readonly value: ReplicatedValue<SafetyState>;
   /**
    * How often each peer that has not reported yet was polled. Its first report may have been dropped, because
    * it arrived before this replica knew of the connection.
    */
   private readonly polls = new Map<NodeId, number>();
-  private readonly job: StoreJob;
-  /**
-   * The newest committed safety settings. It becomes `state` once it is stored, and until then the change
-   * waits for this member.
-   */
-  private known: SafetyState;
   /**
    * The new settings require the log on disk, but entries acknowledged earlier are not fsynced yet. Until
    * they are, this member does not report `state` to its peers.
    */
   private awaitsFsync = false;
   private since: Milliseconds;
-  private nextAt: Milliseconds = 0;
 
   constructor({ core, safety }: Pick<EngineOptions, 'core' | 'safety'>, ports: SafetyPorts) {
-    this.state = this.known = safety;
-    this.job = new StoreJob('CHANGE_REFUSED: safety settings cannot change', ports);
+    this.value = new ReplicatedValue(safety, safetyRule, ports, {
+      keep: (state) => ports.keepSafety(state),
+      onStored: (before) => this.apply(before),
+      mayReport: () => !this.awaitsFsync,
+    });
     this.core = core;
     this.ports = ports;
     // A change in progress gets its full timeout again: a member that has adopted it may be the last to
     // restart.
     this.since = ports.clock.now();
+  }
+
+  get state(): SafetyState {
+    return this.value.stored;
+  }
+
+  /** The durability in force after the last committed entry, which may not be stored yet. */
+  get committedDurability(): Durability {
+    return this.value.known.inForce.durability;
   }
 
   /** All other members. Learners are included, because they may become voters at any moment. */
@@ -95,7 +84,7 @@ export class SafetyChange {
     const missing = this.others.filter(
       (member) =>
         !this.ports.peers.reaches(member) ||
-        !this.peerStates.has(member) ||
+        !this.value.reports.has(member) ||
         this.ports.protocolOf(member) < version,
     );
     if (missing.length === 0 && !sameSafety(from, to))
@@ -103,34 +92,25 @@ export class SafetyChange {
     return missing;
   }
 
-  onEntry(payload: Uint8Array): void {
-    const entry = decodeSafetyEntry(unpacked(payload), this.known.inForce.durability);
-    if (entry !== null) this.learn(applied(this.known, entry));
+  onEntry(entry: SafetyEntry): void {
+    this.value.learn(applied(this.value.known, entry));
   }
 
   onMessage(from: NodeId, bytes: Uint8Array): void {
-    const value = unpacked(bytes.subarray(1));
-    const [view, knowsOurState, ...numbers] = Array.isArray(value) ? (value as unknown[]) : [];
-    const theirs = decodeSafetyState(numbers, this.state.inForce.durability);
-    if (theirs === null || !Number.isSafeInteger(view))
-      return this.ports.log('warn', 'malformed control message', { from });
-    this.peerStates.set(from, { state: theirs, view: view as View });
-    // Accept a newer state from a peer: the local log may have restarted after the entries that led to it.
-    if (isNewer(theirs, this.known)) this.learn(theirs);
-    else if (knowsOurState !== true || isNewer(this.state, theirs)) this.sendState(from);
+    this.value.onMessage(from, bytes);
   }
 
   onPeerUp(peer: NodeId): void {
-    this.peerStates.delete(peer);
+    this.value.reports.delete(peer);
     this.polls.delete(peer);
-    this.sendState(peer);
+    this.value.send(peer, true);
   }
 
   /** Whether no change is pending, and all other members have reported the same settings. */
   get isShared(): boolean {
     const { count, next } = this.state;
     return this.others.every((member) => {
-      const reported = this.peerStates.get(member)?.state;
+      const reported = this.value.reports.get(member)?.value;
       return next === null && reported?.count === count && reported.next === null;
     });
   }
@@ -143,9 +123,8 @@ export class SafetyChange {
     const { count, next } = this.state;
     // Messages may be lost, so the state is broadcast for a while after a change has ended.
     const isOver = next === null && now > this.since + bounds.safetyToldMs;
-    if (now < this.nextAt) return;
-    this.nextAt = now + bounds.safetyRetryMs;
-    this.learn(this.known);
+    if (!this.value.isRetryDue(now, bounds.safetyRetryMs)) return;
+    this.value.store();
     if (this.awaitsFsync && fsynced) this.recordLogFsynced();
     if (count === 0 || isOver) return this.pollSilentPeers();
     this.broadcastState();
@@ -153,11 +132,11 @@ export class SafetyChange {
     // Only reports from this view count. A member in a later view may have voted under the old timeouts, and
     // one in an earlier view may still be leading that view.
     const all = this.others.every((member) => {
-      const reported = this.peerStates.get(member);
-      if (reported?.state.count !== count || reported.view !== leads) return false;
+      const reported = this.value.reports.get(member);
+      if (reported?.value.count !== count || reported.view !== leads) return false;
       // Compare the settings too. A member that restarts does not replay its log, so it can miss an
       // announcement and accept another with the same count.
-      return reported.state.next !== null && sameSafety(reported.state.next, next);
+      return reported.value.next !== null && sameSafety(reported.value.next, next);
     });
     if (all && !this.awaitsFsync) this.propose({ step: 'adopt', count });
     else if (now > this.since + changeTimeoutMs(bounds.safetyChangeMs, this.ports.latency))
@@ -166,29 +145,21 @@ export class SafetyChange {
 
   /** Resolves when nothing is being stored. */
   idle(): Promise<void> {
-    return this.job.idle();
+    return this.value.job.idle();
   }
 
   /** Polls the peers that have not reported. Attempts are limited, because an older release never answers. */
   private pollSilentPeers(): void {
     for (const peer of this.ports.peers.connected) {
       const times = this.polls.get(peer) ?? 0;
-      if (this.peerStates.has(peer) || times >= bounds.safetyAsks) continue;
+      if (this.value.reports.has(peer) || times >= bounds.safetyAsks) continue;
       this.polls.set(peer, times + 1);
-      this.sendState(peer);
+      this.value.send(peer, true);
     }
   }
 
-  private learn(state: SafetyState): void {
-    this.known = state;
-    if (state !== this.state)
-      this.job.attempt(
-        () => this.ports.keepSafety(state),
-        () => this.apply(state),
-      );
-  }
-
-  private apply(state: SafetyState): void {
+  private apply(before: SafetyState): void {
+    const { state } = this;
     const { next, inForce } = state;
     this.ports.log(
       'info',
@@ -197,8 +168,7 @@ export class SafetyChange {
         ...(next ?? inForce),
       },
     );
-    const requiredFsync = forces(this.state);
-    this.state = state;
+    const requiredFsync = forces(before);
     const now = this.ports.clock.now();
     const { heartbeatMs, leaseMs } = ledBy(state);
     this.ports.plane.setTimes(heartbeatMs, leaseMs);
@@ -208,13 +178,13 @@ export class SafetyChange {
     }
     this.ports.retimed();
     this.since = now;
-    this.nextAt = 0;
+    this.value.retrySoon();
     // The data plane runs commands in order, so it has applied the settings before it sends these messages.
     this.broadcastState();
   }
 
   private recordLogFsynced(): void {
-    this.job.attempt(
+    this.value.job.attempt(
       () => this.ports.markLogFsynced(),
       () => {
         this.awaitsFsync = false;
@@ -225,16 +195,10 @@ export class SafetyChange {
   }
 
   private broadcastState(): void {
-    for (const peer of this.ports.peers.connected) this.sendState(peer);
+    for (const peer of this.ports.peers.connected) this.value.send(peer, !this.value.reports.has(peer));
   }
 
-  private sendState(peer: NodeId): void {
-    if (this.awaitsFsync) return;
-    const body = pack([this.ports.view(), this.peerStates.has(peer), ...encodeSafetyState(this.state)]);
-    this.ports.plane.sendMail(peer, Uint8Array.of(mailTags.safety, ...body));
-  }
-
-  private propose(entry: SafetyEntry): void {
-    this.ports.plane.propose(entryKinds.safety, pack(encodeSafetyEntry(entry)));
+  private propose(change: SafetyEntry): void {
+    this.ports.plane.propose(entryKinds.safety, encodeControlEntry({ type: 'safety', change }));
   }
 }

@@ -3,58 +3,60 @@
  * message or from a handshake. The member stores it, and passes it to the core and the data plane, before it
  * reports it to any peer.
  *
- * Nothing is stored or sent until the first change. The entries have the kind `safety`, like those of the
- * cluster record.
+ * Nothing is stored or sent until the first change.
  */
-import { pack } from 'msgpackr';
-
-import { adopts, recovered, seatsOf } from '../../consensus/membership.js';
+import { recovered, seatsOf } from '../../consensus/membership.js';
 import type { Stored } from '../../consensus/membership.js';
 import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { areCounts } from '../../wire/disk-history.js';
-import { mailTags } from '../../wire/engine-mail.js';
-import { compareVersions, firstVersion, hasChanged, isMembership } from '../../wire/membership.js';
+import { firstVersion, hasChanged } from '../../wire/membership.js';
 import type { Member, Membership } from '../../wire/membership.js';
-import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
-import type { Peers } from './peers.js';
-import { StoreJob } from '../store-job.js';
-import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
+import { encodeControlEntry, membershipRule } from './control-rules.js';
+import { ReplicatedValue } from './replicated-value.js';
+import type { ValuePorts } from './replicated-value.js';
 
-export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'keepMembership'> {
+export interface MembershipPorts extends ValuePorts, Pick<EnginePorts, 'keepMembership'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setMembers'>;
-  readonly peers: Pick<Peers, 'connected'>;
   step(event: Event): void;
-  view(): View;
   /** Called when a member has been removed: its connection must be dropped, and its guest disregarded. */
   left(member: NodeId): void;
 }
 
 export class SharedMembership {
-  current: Membership;
   seats: Seats;
-  /** The membership that each peer has stored, as reported over its current connection. */
-  readonly stored = new Map<NodeId, Stored>();
   private readonly self: Member;
   private readonly ports: MembershipPorts;
   private readonly intervalMs: Milliseconds;
-  private readonly job: StoreJob;
-  /** A committed membership that is being stored. It takes effect once it is on disk. */
-  private pending: { readonly next: Membership; readonly view: View } | null = null;
-  private nextAt: Milliseconds = 0;
+  /** A committed membership takes effect once it is stored. */
+  private readonly value: ReplicatedValue<Membership>;
 
   constructor({ core, membership, reportIntervalMs }: EngineOptions, ports: MembershipPorts) {
-    this.current = membership ?? unnamed(core);
-    this.seats = seatsOf(this.current);
-    this.self = this.current.members.find(({ id }) => id === core.self)!;
+    const stored = membership ?? unnamed(core);
+    this.seats = seatsOf(stored);
+    this.self = stored.members.find(({ id }) => id === core.self)!;
     this.ports = ports;
-    this.job = new StoreJob('CHANGE_REFUSED: the membership cannot be stored', ports);
     this.intervalMs = reportIntervalMs;
-    if (hasChanged(this.current)) this.updatePlane();
+    this.value = new ReplicatedValue(stored, membershipRule(this.self), ports, {
+      keep: (next) => ports.keepMembership(next),
+      onStored: (before) => this.apply(before, this.current.view),
+      onReport: (peer) => this.informCoreOf(peer),
+    });
+    if (hasChanged(stored)) this.updatePlane();
+  }
+
+  get current(): Membership {
+    return this.value.stored;
+  }
+
+  /** The membership that each peer has stored, as reported over its current connection. */
+  get stored(): ReadonlyMap<NodeId, Stored> {
+    return new Map(
+      [...this.value.reports].map(([peer, { value, view }]) => [peer, { membership: value, view }]),
+    );
   }
 
   /**
@@ -70,34 +72,22 @@ export class SharedMembership {
 
   /** Proposes the membership as a log entry. A full log drops it, so the caller must repeat it. */
   propose(membership: Membership): void {
-    this.ports.plane.propose(entryKinds.safety, pack({ membership }));
-  }
-
-  onEntry(payload: Uint8Array): void {
-    const { membership } = (unpacked(payload) ?? {}) as { membership?: unknown };
-    if (isMembership(membership)) this.learn(membership);
+    this.ports.plane.propose(entryKinds.safety, encodeControlEntry({ type: 'membership', membership }));
   }
 
   onMessage(from: NodeId, bytes: Uint8Array): void {
-    const value = unpacked(bytes.subarray(1));
-    const [view, wantsAnswer, membership] = Array.isArray(value) ? (value as unknown[]) : [];
-    if (!areCounts([view]) || !isMembership(membership))
-      return this.ports.log('warn', 'malformed control message', { from });
-    this.recordPeer(from, { membership, view: Number(view) });
-    this.learn(membership);
-    if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.sendMembership(from, false);
+    this.value.onMessage(from, bytes);
   }
 
   /** The handshake admits a peer only if it has the same version of the membership. */
   onPeerUp(peer: NodeId): void {
-    this.recordPeer(peer, { membership: this.current, view: 0 });
+    this.value.reports.set(peer, { value: this.current, view: 0 });
+    this.informCoreOf(peer);
   }
 
   /** Stores and adopts `next`, which must be committed, unless it is outdated. */
   learn(next: Membership): void {
-    if (!adopts(this.self, this.pending?.next ?? this.current, next)) return;
-    this.pending = { next, view: next.view };
-    this.store();
+    this.value.learn(next);
   }
 
   /**
@@ -105,23 +95,16 @@ export class SharedMembership {
    * automatically, because a majority may return meanwhile. Only the operator's command repeats it.
    */
   recover(view: View): void {
-    const next = recovered(this.current, this.self);
-    this.job.attempt(
-      () => this.ports.keepMembership(next),
-      () => {
-        this.pending = null;
-        this.apply(next, view);
-      },
-    );
+    this.value.overwrite(recovered(this.current, this.self), (before) => this.apply(before, view));
   }
 
   get isStoring(): boolean {
-    return this.job.busy;
+    return this.value.job.busy;
   }
 
   /** Resolves when nothing is being stored. */
   idle(): Promise<void> {
-    return this.job.idle();
+    return this.value.job.idle();
   }
 
   /**
@@ -129,37 +112,21 @@ export class SharedMembership {
    * confirmed the current membership are asked again.
    */
   tick(now: Milliseconds, leads: View | null): void {
-    this.store();
-    if (now < this.nextAt || !hasChanged(this.current)) return;
-    this.nextAt = now + this.intervalMs;
-    for (const peer of this.ports.peers.connected) {
-      const { membership = firstVersion, view = 0 } = this.stored.get(peer) ?? {};
-      const unconfirmed = leads === this.current.view && view !== leads;
-      if (compareVersions(membership, this.current) < 0 || unconfirmed) this.sendMembership(peer, true);
-    }
+    const { value, current } = this;
+    value.store();
+    if (!hasChanged(current) || !value.isRetryDue(now, this.intervalMs)) return;
+    const needsView = (peer: NodeId): boolean =>
+      leads === current.view && (value.reports.get(peer)?.view ?? 0) !== leads;
+    value.resend((peer) => !value.isConfirmedBy(peer) || needsView(peer));
   }
 
-  private store(): void {
-    const { pending } = this;
-    if (pending === null) return;
-    this.job.attempt(
-      () => this.ports.keepMembership(pending.next),
-      () => {
-        if (this.pending === pending) this.pending = null;
-        this.apply(pending.next, pending.view);
-        this.store();
-      },
-    );
-  }
-
-  private apply(next: Membership, view: View): void {
-    const before = this.current;
-    this.current = next;
+  private apply(before: Membership, view: View): void {
+    const next = this.current;
     this.seats = seatsOf(next);
     this.ports.log('info', 'the membership has changed', { members: this.seats.members, count: next.count });
     for (const { id, name } of before.members) {
       if (next.members.some((member) => member.id === id && member.name === name)) continue;
-      this.stored.delete(id);
+      this.value.reports.delete(id);
       this.ports.left(id);
     }
     // Inform the core first: a primary that must resign does so before the data plane counts the new voters.
@@ -172,24 +139,18 @@ export class SharedMembership {
       recovered: next.recoveries > before.recoveries,
     });
     this.updatePlane();
-    for (const [peer, stored] of this.stored) this.recordPeer(peer, stored);
-    for (const peer of this.ports.peers.connected) this.sendMembership(peer, false);
+    for (const peer of this.value.reports.keys()) this.informCoreOf(peer);
+    for (const peer of this.ports.peers.connected) this.value.send(peer, false);
   }
 
-  private recordPeer(node: NodeId, stored: Stored): void {
-    this.stored.set(node, stored);
+  private informCoreOf(node: NodeId): void {
     if (!hasChanged(this.current)) return;
-    const outdated = compareVersions(stored.membership, this.current) < 0;
+    const outdated = !this.value.isConfirmedBy(node);
     this.ports.step({ type: 'peer-membership', now: this.ports.clock.now(), node, outdated });
   }
 
   private updatePlane(): void {
     this.ports.plane.setMembers(this.current.members.at(-1)!.id + 1, maskOf(this.seats.members));
-  }
-
-  private sendMembership(peer: NodeId, wantsAnswer: boolean): void {
-    const body = pack([this.ports.view(), wantsAnswer, this.current]);
-    this.ports.plane.sendMail(peer, Uint8Array.of(mailTags.membership, ...body));
   }
 }
 

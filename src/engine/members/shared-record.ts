@@ -5,33 +5,30 @@
  *
  * The entries have the kind `safety`. Members of protocol 10 skip such entries if they cannot decode them.
  */
-import { pack } from 'msgpackr';
-
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { majorityOf } from '../../guest/protection.js';
-import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
+import { covers, emptyRecord } from '../../guest/record.js';
 import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.js';
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { mailTags, verdictProtocol } from '../../wire/engine-mail.js';
-import { unpacked } from '../../wire/unpacked.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import { changeTimeoutMs } from '../deadlines.js';
 import type { FsyncTimes } from '../deadlines.js';
-import type { Peers } from './peers.js';
-import { StoreJob } from '../store-job.js';
-import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
+import { encodeControlEntry, recordRule } from './control-rules.js';
+import { ReplicatedValue } from './replicated-value.js';
+import type { ValuePorts } from './replicated-value.js';
 
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
-export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'protocolOf' | 'keepRecord'> {
+export interface RecordPorts
+  extends Omit<ValuePorts, 'view'>, Pick<EnginePorts, 'protocolOf' | 'keepRecord'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail'>;
   readonly latency: FsyncTimes;
-  readonly peers: Pick<Peers, 'connected'>;
 }
 
 interface Change {
@@ -46,34 +43,39 @@ interface Change {
 export class SharedRecord {
   private readonly options: EngineOptions;
   private readonly ports: RecordPorts;
-  /**
-   * `known` has all committed changes that this member has learnt of. `stored` is the part that is on its
-   * disk.
-   */
-  private known: ClusterRecord;
-  private stored: ClusterRecord;
-  /** The cluster record that each peer has stored, as reported over its current connection. */
-  private readonly peerRecords = new Map<NodeId, ClusterRecord>();
-  private readonly job: StoreJob;
+  private readonly value: ReplicatedValue<ClusterRecord>;
   private change: Change | null = null;
-  private nextAt: Milliseconds = 0;
 
   constructor(options: EngineOptions, ports: RecordPorts) {
     this.options = options;
     this.ports = ports;
-    this.job = new StoreJob('CHANGE_REFUSED: the cluster record cannot be stored', ports);
-    this.known = this.stored = options.record ?? emptyRecord;
+    // Reports of the record carry no view.
+    this.value = new ReplicatedValue(
+      options.record ?? emptyRecord,
+      recordRule,
+      { ...ports, view: () => 0 },
+      {
+        keep: (record) => ports.keepRecord(record),
+        onLearned: () => this.resend(),
+        onStored: () => {
+          for (const peer of this.value.reports.keys()) if (!this.lags(peer)) this.value.send(peer, false);
+          this.resend();
+        },
+      },
+    );
   }
 
+  /** All committed changes that this member has learned of, including those that it has not stored yet. */
   get current(): ClusterRecord {
-    return this.known;
+    return this.value.known;
   }
 
   get isOnMajority(): boolean {
     const { members, self } = this.options.core;
-    const recordOf = (node: NodeId): ClusterRecord =>
-      node === self ? this.stored : (this.peerRecords.get(node) ?? emptyRecord);
-    return members.filter((node) => covers(recordOf(node), this.known)).length >= majorityOf(members.length);
+    const { known, stored } = this.value;
+    const has = (node: NodeId): boolean =>
+      node === self ? covers(stored, known) : this.value.isConfirmedBy(node, known);
+    return members.filter(has).length >= majorityOf(members.length);
   }
 
   /**
@@ -84,18 +86,19 @@ export class SharedRecord {
     return new Promise((resolve) => {
       const until = this.ports.clock.now() + changeTimeoutMs(bounds.recordChangeMs, this.ports.latency);
       this.change = { part: { ...emptyRecord, ...part }, view, vouched, until, resolve };
-      this.nextAt = 0;
+      this.value.retrySoon();
     });
   }
 
   /** Proposes a log entry for the cluster record. A full log drops it, so the caller must repeat it. */
   propose(entry: Partial<RecordEntry>): void {
-    this.ports.plane.propose(entryKinds.safety, pack({ ...emptyRecord, ...entry }));
+    const record = { ...emptyRecord, ...entry };
+    this.ports.plane.propose(entryKinds.safety, encodeControlEntry({ type: 'record', record }));
   }
 
   /** Records a host replacement that a primary of protocol 10 has made outside the log. */
   adopt(host: MemberHost): void {
-    this.learn({ ...emptyRecord, hosts: [host] });
+    this.value.learn({ ...emptyRecord, hosts: [host] });
   }
 
   /**
@@ -103,32 +106,24 @@ export class SharedRecord {
    * Such a member cannot send its record in a control message.
    */
   adoptShape(shape: ShapeOrder): void {
-    this.learn({ ...emptyRecord, shape });
+    this.value.learn({ ...emptyRecord, shape });
   }
 
   isStoredByMajority(part: Partial<ClusterRecord>): boolean {
     return this.isShared({ part: { ...emptyRecord, ...part }, vouched: [] });
   }
 
-  /** Applies a committed entry, and returns it; null: it is not an entry of the cluster record. */
-  onEntry(payload: Uint8Array): RecordEntry | null {
-    const entry = unpacked(payload);
-    if (!isRecordEntry(entry)) return null;
-    this.learn(entry);
-    return entry;
+  onEntry(entry: RecordEntry): void {
+    this.value.learn(entry);
   }
 
   onMessage(from: NodeId, bytes: Uint8Array): void {
-    const record = unpacked(bytes.subarray(2));
-    if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed control message', { from });
-    this.peerRecords.set(from, record);
-    this.learn(record);
-    if (bytes[1] === 1) this.sendRecord(from, false);
+    this.value.onMessage(from, bytes);
   }
 
   onPeerUp(peer: NodeId): void {
-    this.peerRecords.delete(peer);
-    if (this.lags(peer)) this.sendRecord(peer, true);
+    this.value.reports.delete(peer);
+    if (this.lags(peer)) this.value.send(peer, true);
   }
 
   /** `leads`: the view that this replica leads; null: none. */
@@ -139,61 +134,31 @@ export class SharedRecord {
       else if (leads !== change.view) this.end('deposed');
       else if (now >= change.until) this.end('timeout');
     }
-    if (now < this.nextAt) return;
-    this.nextAt = now + this.options.reportIntervalMs;
-    if (this.change !== null && !covers(this.known, this.change.part)) this.propose(this.change.part);
-    this.storeAndSend();
+    if (!this.value.isRetryDue(now, this.options.reportIntervalMs)) return;
+    if (this.change !== null && !covers(this.current, this.change.part)) this.propose(this.change.part);
+    this.value.store();
+    this.resend();
   }
 
   /**
    * Waits for the current write, at a stop. Changes learnt during that write get one attempt to be stored.
    */
   async idle(): Promise<void> {
-    await this.job.idle();
-    if (this.known === this.stored) return;
-    this.job.attempt(
-      () => this.ports.keepRecord(this.known),
-      () => undefined,
-    );
-    await this.job.idle();
+    await this.value.job.idle();
+    this.value.store();
+    await this.value.job.idle();
   }
 
   stop(): void {
     this.end('deposed');
   }
 
-  private learn(part: ClusterRecord): void {
-    if (covers(this.known, part)) return;
-    this.known = mergeRecords(this.known, part);
-    this.storeAndSend();
-  }
-
-  private storeAndSend(): void {
-    const { known } = this;
-    if (known !== this.stored)
-      this.job.attempt(
-        () => this.ports.keepRecord(known),
-        () => {
-          this.stored = known;
-          for (const peer of this.peerRecords.keys()) if (!this.lags(peer)) this.sendRecord(peer, false);
-          this.storeAndSend();
-        },
-      );
-    for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.sendRecord(peer, true);
+  private resend(): void {
+    this.value.resend((peer) => this.lags(peer));
   }
 
   private lags(peer: NodeId): boolean {
-    return (
-      this.ports.protocolOf(peer) >= verdictProtocol &&
-      !covers(this.peerRecords.get(peer) ?? emptyRecord, this.stored)
-    );
-  }
-
-  private sendRecord(peer: NodeId, wantsAnswer: boolean): void {
-    this.ports.plane.sendMail(
-      peer,
-      Uint8Array.of(mailTags.record, Number(wantsAnswer), ...pack(this.stored)),
-    );
+    return this.ports.protocolOf(peer) >= verdictProtocol && !this.value.isConfirmedBy(peer);
   }
 
   /**
@@ -203,9 +168,9 @@ export class SharedRecord {
   private isShared({ part, vouched }: Pick<Change, 'part' | 'vouched'>): boolean {
     const { members, self } = this.options.core;
     const has = (node: NodeId): boolean =>
-      node === self || vouched.includes(node) || covers(this.peerRecords.get(node) ?? emptyRecord, part);
+      node === self || vouched.includes(node) || this.value.isConfirmedBy(node, part);
     const counted = members.filter((node) => has(node) && !part.hosts.some((host) => host.node === node));
-    return covers(this.stored, part) && counted.length >= majorityOf(members.length);
+    return covers(this.value.stored, part) && counted.length >= majorityOf(members.length);
   }
 
   private end(outcome: ChangeOutcome): void {
