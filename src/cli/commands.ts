@@ -51,6 +51,7 @@ const tasks: Readonly<Record<string, Modules>> = {
     'points prune': () => import('./commands/points.js'),
     'points remove': () => import('./commands/points.js'),
     'points receive': () => import('./commands/points.js'),
+    'points send': () => import('./commands/points.js'),
     restore: () => import('./commands/restore.js'),
   },
   'Maintain replicas': {

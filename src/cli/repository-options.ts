@@ -4,7 +4,7 @@ import { basename } from 'node:path';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { parseBytes } from '../lib/typed-values.js';
-import { pointOfName } from '../operations/archive/points.js';
+import { isPointLabel, pointOfName, requirePointLabel } from '../operations/archive/points.js';
 import type { PointChoice } from '../operations/archive/points.js';
 import type { RepositoryOrder } from '../operations/archive/repository.js';
 import type { Options, OptionSpecs, Output } from './command.js';
@@ -17,6 +17,7 @@ export const retentionOptions = {
 
 export const repositoryOptions = {
   full: { type: 'boolean', help: 'read all of the disks, and begin a new chain' },
+  name: { type: 'string', value: 'NAME', help: 'name the point, which keeps it until it is removed' },
   ...retentionOptions,
   'repository-id': {
     type: 'string',
@@ -59,7 +60,13 @@ export function repositoryOrderOf(options: Options): Omit<RepositoryOrder, 'clus
   if ((keepDaily === null) !== (keepWeekly === null))
     throw new FalconError('USAGE', 'give both --keep-daily and --keep-weekly, or neither to keep all points');
   const retention = keepDaily === null || keepWeekly === null ? null : { keepDaily, keepWeekly };
-  return { id: options.value('repository-id'), full: options.flag('full'), retention };
+  const name = options.value('name');
+  return {
+    id: options.value('repository-id'),
+    full: options.flag('full'),
+    retention,
+    ...(name !== null && { name: requirePointLabel(name) }),
+  };
 }
 
 /** Errors: USAGE. */
@@ -70,6 +77,7 @@ export function choiceOf(options: Options, output: Output): PointChoice | undefi
 
 /** Errors: USAGE. */
 export function parseChoice(text: string, option: string, output: Output): PointChoice {
+  if (isPointLabel(text)) return text;
   const name = pointOfName(basename(text));
   if (name === basename(text)) return name;
   if (name !== null) throw new FalconError('USAGE', `${text} is not a point; did you mean ${name}?`);

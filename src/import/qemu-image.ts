@@ -232,7 +232,8 @@ function nodeOf({ path, format, backing, container }: ImageFile): object {
   };
 }
 
-function nameOf(image: ImageFile): string {
+/** The image with its backing files, as an argument of qemu-img or qemu-nbd. */
+export function nameOf(image: ImageFile): string {
   return `json:${JSON.stringify(nodeOf(image))}`;
 }
 

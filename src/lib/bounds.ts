@@ -267,6 +267,8 @@ export const defaultBounds = {
   backupChecksMaxBytes: 4 * 1024 * 1024,
   /** A larger history of a point's disks counts as damaged, so the next backup is a full one. */
   backupHistoryMaxBytes: 128 * 1024 * 1024,
+  /** So many chunks of 1 MiB are requested ahead over a link, which covers its round trip. */
+  backupChunksAhead: 32,
   /** The rate limit makes up for a pause of at most this length. */
   backupBurstMs: 250,
   /** A salvage prints so many doubtful ranges of a disk. Its report has all. */

@@ -15,6 +15,8 @@ import { clusterBytes } from './archive-filter.js';
 import { ArchiveSnapshot, mapImage } from './archive-snapshot.js';
 import type { ArchiveSource, WhileStill } from './archive-snapshot.js';
 import { BackupSender } from './archive-stream.js';
+import { divide } from './ranges.js';
+import type { Division } from './ranges.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
@@ -111,14 +113,14 @@ class DiskSender {
   }
 
   /** A hole that the guest fills meanwhile was a hole in the snapshot, and one that it makes is in the undo image. */
-  private async prepare(sizes: readonly number[]): Promise<{ plan: SendPlan; pieces: Piece[][] }> {
+  private async prepare(sizes: readonly number[]): Promise<{ plan: SendPlan; pieces: Division[][] }> {
     const plan = await this.options.plan(sizes);
-    const pieces: Piece[][] = [];
+    const pieces: Division[][] = [];
     for (const [index, { path }] of this.source.disks.entries()) {
       const whole = [{ start: 0, length: sizes[index]! }];
-      const wanted = piecesOf(plan.changes?.[index] ?? whole, await dataOf(path));
+      const wanted = divide(plan.changes?.[index] ?? whole, await dataOf(path));
       const toRead = wanted.filter(({ data }) => data);
-      const gaps = piecesOf(whole, toRead).filter(({ data }) => !data);
+      const gaps = divide(whole, toRead).filter(({ data }) => !data);
       for (const gap of gaps.sort((a, b) => b.length - a.length).slice(0, bounds.snapshotGapsMax))
         await this.snapshot?.release(index, gap);
       pieces.push(plan.changes === undefined ? toRead : wanted);
@@ -129,7 +131,7 @@ class DiskSender {
   private async sendPieces(
     { description, attachments, changes }: SendPlan,
     sizes: readonly number[],
-    pieces: readonly (readonly Piece[])[],
+    pieces: readonly (readonly Division[])[],
   ): Promise<void> {
     await this.sender.begin({
       description,
@@ -212,11 +214,6 @@ async function whileWatched<T>(work: Promise<T>, watch: () => Promise<void>): Pr
   return work;
 }
 
-interface Piece extends Range {
-  /** false: a hole. */
-  readonly data: boolean;
-}
-
 /** In whole clusters: an overlay is written without its backing file, and could not complete a part of one. */
 async function dataOf(path: string): Promise<Range[]> {
   return (await mapImage(path, 'raw'))
@@ -225,22 +222,6 @@ async function dataOf(path: string): Promise<Range[]> {
       const first = Math.floor(start / clusterBytes) * clusterBytes;
       return { start: first, length: Math.ceil((start + length) / clusterBytes) * clusterBytes - first };
     });
-}
-
-/** Divides `wanted` into what `data` covers, and the rest. Both are in ascending order. */
-function piecesOf(wanted: readonly Range[], data: readonly Range[]): Piece[] {
-  const pieces: Piece[] = [];
-  let next = 0;
-  for (const { start, length } of wanted) {
-    for (let at = start; at < start + length;) {
-      while (next < data.length && data[next]!.start + data[next]!.length <= at) next++;
-      const { start: from, length: bytes } = data[next] ?? { start: Infinity, length: 0 };
-      const until = Math.min(from <= at ? from + bytes : from, start + length);
-      pieces.push({ start: at, length: until - at, data: from <= at });
-      at = until;
-    }
-  }
-  return pieces;
 }
 
 function sendAttachment(

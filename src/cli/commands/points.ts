@@ -12,8 +12,9 @@ import {
   verifyPoints,
 } from '../../operations/archive/point-commands.js';
 import type { RemoveParams, RepositoryPlace } from '../../operations/archive/point-commands.js';
+import { servePoint } from '../../operations/archive/point-link.js';
 import type { PointReport } from '../../operations/archive/point-list.js';
-import { nameAt } from '../../operations/archive/points.js';
+import { choiceWords, nameAt } from '../../operations/archive/points.js';
 import { repositoryWords, serveRepository } from '../../operations/archive/repository-link.js';
 import { readSchedule, scheduledTarget } from '../../operations/archive/schedule.js';
 import { aligned } from '../columns.js';
@@ -41,10 +42,10 @@ const where = 'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM that
 export const pointsList: Command = {
   name: 'points list',
   summary: 'list the backup points of a repository',
-  about: `Prints each point's time in UTC, the room that it adds, its last verification, and any known damage.\n${where}`,
-  options: { json },
+  about: `Prints each point's time in UTC, the room that it adds, its last verification, its name, and any known damage.\n${where}`,
+  options: { ...atOption, json },
   async run(given, options, output) {
-    const reports = await listPoints(await placeOf(given));
+    const reports = await listPoints(await placeOf(given), choiceOf(options, output));
     print(reports, options, output);
     const expiredBytes = reports.reduce((sum, report) => sum + report.expiredBytes, 0);
     if (expiredBytes > 0 && !options.flag('json'))
@@ -62,13 +63,9 @@ export const pointsVerify: Command = {
   options: { ...atOption, ...rateOption, json },
   async run(given, options, output) {
     const [choice, rate] = [choiceOf(options, output), rateOf(options)];
-    const at =
-      choice === undefined
-        ? []
-        : ['--at', typeof choice === 'string' ? choice : new Date(choice).toISOString()];
     const reports = await atRepository(
       await placeOf(given),
-      ['verify', ...at, ...rateWords(rate)],
+      ['verify', ...choiceWords(choice), ...rateWords(rate)],
       (directory) => verifyPoints(directory, { choice, rate }, output),
       output.say,
     );
@@ -86,8 +83,9 @@ export const pointsPrune: Command = {
   name: 'points prune',
   summary: 'remove expired backup points, and free their room',
   about:
-    'Keeps the points of the last day and those that the options name, and merges what they need of the others. Without\n' +
-    "the options a VM's schedule decides, and in a repository no further point expires. It works on a full target.\n" +
+    'Keeps named points, those of the last day and those that the options choose, and merges what they need of the\n' +
+    "others. Without the options a VM's schedule decides, and in a repository no further point expires.\n" +
+    'It works on a full target.\n' +
     where,
   options: { ...retentionOptions, ...removalOptions },
   async run(given, options, output) {
@@ -145,6 +143,22 @@ export const pointsReceive: Command = {
   },
 };
 
+export const pointsSend: Command = {
+  name: 'points send',
+  summary: 'serve a backup point on standard input and output',
+  about: 'A command that reads a point runs this over ssh, on the machine that has the repository DIR.',
+  options: atOption,
+  async run(directory, options, output) {
+    await servePoint(
+      parseTarget(directory).directory,
+      choiceOf(options, output),
+      process.stdin,
+      process.stdout,
+    );
+    return exitCodes.ok;
+  },
+};
+
 function isVm(given: string): boolean {
   return existsSync(join(given, 'falcon.json'));
 }
@@ -189,14 +203,18 @@ function inSeconds(time: string): string {
 
 function print(reports: readonly PointReport[], options: Options, output: Output): void {
   if (options.flag('json')) return output.out(JSON.stringify(reports));
-  const rows = reports.map(({ at, kind, consistency, bytes, verifiedAt, problem, crashReason }) => [
+  const rows = reports.map(({ at, kind, consistency, bytes, verifiedAt, label, problem, crashReason }) => [
     inSeconds(at),
     kind ?? '?',
     consistency ?? '?',
     bytes === null ? '?' : formatBytes(bytes),
     inSeconds(verifiedAt ?? '-'),
+    label ?? '-',
     problem ?? (crashReason === null ? '-' : `not frozen: ${crashReason}`),
   ]);
-  for (const line of aligned([['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'VERIFIED', 'PROBLEM'], ...rows]))
+  for (const line of aligned([
+    ['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'VERIFIED', 'NAME', 'PROBLEM'],
+    ...rows,
+  ]))
     output.out(line);
 }

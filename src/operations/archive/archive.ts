@@ -1,5 +1,5 @@
 /** Backing up a VM: which replica is read, and where its stream goes. */
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
@@ -193,14 +193,15 @@ async function deliver(
       ),
     output.say,
   );
-  const { pruned, crashReason, damaged, verifiedAt } = received;
+  const { pruned, crashReason, damaged, verifiedAt, bytes } = received;
+  const point = basename(received.files[0]!);
   if (pruned > 0) output.say(`expired points removed: ${pruned}`);
   if (damaged > 0)
     output.say(`warning: earlier points that cannot be restored: ${damaged}; see falcon points list`);
   const summary = storedLine(received);
   output.out(
     to.json
-      ? JSON.stringify({ summary, warnings: [...warnings], crashReason, damaged, verifiedAt })
+      ? JSON.stringify({ summary, warnings: [...warnings], crashReason, damaged, verifiedAt, point, bytes })
       : summary,
   );
 }

@@ -10,7 +10,7 @@ import { sectorBytes } from '../../lib/file-kinds.js';
 import { byName, checksumFault, sizeFault } from './archive-files.js';
 import type { ExpectedFile } from './archive-files.js';
 import { deriveTimings } from './derived-timing.js';
-import { damagedSuffix, expiredSuffix, readChecks } from './point-records.js';
+import { damagedSuffix, expiredSuffix, labelInfix, readChecks } from './point-records.js';
 import type { Check, Checks } from './point-records.js';
 import { awaitedBy, backingOf, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
 import type { PointChoice } from './points.js';
@@ -47,6 +47,7 @@ type Untimed = Omit<Found, 'timing'>;
 
 export interface Point extends Found, Layer {
   readonly disks: readonly PointFile[];
+  readonly label: string | null;
   /** Why it cannot be restored; null: nothing is known. */
   readonly problem: string | null;
 }
@@ -102,13 +103,12 @@ export class Catalog {
   /** Without `choice` the one that was made last. Only its name chooses a foreign one. Errors: BACKUP_INVALID, USAGE. */
   choose(choice?: PointChoice): Point {
     const { directory } = this;
-    const listed = this.listed.filter(({ name, foreign }) => !foreign || name === choice);
+    const isCalled = ({ name, label }: Point): boolean => name === choice || label === choice;
+    const listed = this.listed.filter((point) => !point.foreign || isCalled(point));
     if (listed.length === 0) throw new FalconError('BACKUP_INVALID', `${directory} has no point yet`);
     if (choice === undefined) return listed.at(-1)!;
     const byTime = listed.toSorted((a, b) => a.at - b.at);
-    const point = byTime.findLast(({ name, at }) =>
-      typeof choice === 'string' ? name === choice : at <= choice,
-    );
+    const point = byTime.findLast((one) => (typeof choice === 'string' ? isCalled(one) : one.at <= choice));
     if (point !== undefined) return point;
     if (typeof choice === 'string')
       throw new FalconError('USAGE', `${directory} has no point ${choice}; see falcon points list`);
@@ -184,6 +184,7 @@ export class Catalog {
     return {
       ...point,
       disks,
+      label: suffixes.find((suffix) => suffix.startsWith(labelInfix))?.slice(labelInfix.length) ?? null,
       expired: suffixes.includes(expiredSuffix),
       parents: this.parentsOf(point, previous),
       bytes: disks.reduce((sum, { roomBytes }) => sum + roomBytes, 0),

@@ -8,6 +8,7 @@ import { z } from 'zod';
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import { startOn, startSshAsUser } from '../../hosts/ssh.js';
+import type { Ssh } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { oneLine } from '../../lib/one-line.js';
@@ -19,6 +20,7 @@ import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
 import { describePoints, reportSchema, usedBytes } from './point-list.js';
 import type { PointReport } from './point-list.js';
+import { choiceWords } from './points.js';
 import type { PointChoice } from './points.js';
 import { expiredBy, Pruner } from './prune.js';
 import { lockForPruning, lockForWriting, ownerOf, whileUnpruned } from './repository-directory.js';
@@ -32,17 +34,27 @@ export interface RepositoryPlace {
   readonly host: string | null;
 }
 
-/** Runs `here`, or over ssh `falcon points` with `words`. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
-export async function atRepository(
+/** Starts `falcon points` on the machine that has the repository; null: this machine has it. */
+export function startAtRepository(
   { target, host }: RepositoryPlace,
   [verb, ...words]: readonly [string, ...string[]],
+): { readonly ssh: string; readonly child: Ssh } | null {
+  const ssh = target.ssh ?? host;
+  if (ssh === null) return null;
+  const start = target.ssh === null ? startOn : startSshAsUser;
+  return { ssh, child: start(ssh, ['falcon', 'points', verb, target.directory, ...words]) };
+}
+
+/** Runs `here`, or over ssh `falcon points` with `words`. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
+export async function atRepository(
+  place: RepositoryPlace,
+  words: readonly [string, ...string[]],
   here: (directory: string) => PointReport[] | Promise<PointReport[]>,
   say: (line: string) => void = () => undefined,
 ): Promise<PointReport[]> {
-  const ssh = target.ssh ?? host;
-  if (ssh === null) return here(target.directory);
-  const start = target.ssh === null ? startOn : startSshAsUser;
-  const child = start(ssh, ['falcon', 'points', verb, target.directory, ...words, '--json']);
+  const remote = startAtRepository(place, [...words, '--json']);
+  if (remote === null) return here(place.target.directory);
+  const { ssh, child } = remote;
   child.stdin.end();
   createInterface(child.stderr).on('line', (line) => line.startsWith('falcon: ') || say(oneLine(line)));
   const [out, failure] = await Promise.all([text(child.stdout), endOfCommand(ssh, child)]);
@@ -55,9 +67,12 @@ export async function atRepository(
     .map((report) => ({ ...report, name: basename(report.file) }));
 }
 
-/** The oldest first. Errors: those of atRepository. */
-export function listPoints(place: RepositoryPlace): Promise<PointReport[]> {
-  return atRepository(place, ['list'], (directory) => describePoints(new Catalog(directory)));
+/** The oldest first. Without `choice` all of them. Errors: those of atRepository, USAGE. */
+export function listPoints(place: RepositoryPlace, choice?: PointChoice): Promise<PointReport[]> {
+  return atRepository(place, ['list', ...choiceWords(choice)], (directory) => {
+    const catalog = new Catalog(directory);
+    return describePoints(catalog, choice === undefined ? catalog.listed : [catalog.choose(choice)]);
+  });
 }
 
 export interface VerifyParams {
@@ -87,7 +102,7 @@ export async function verifyPoints(
 }
 
 export interface RemoveParams {
-  /** Points by their names, or all that a retention does not keep. */
+  /** Points by their names or labels, or all that a retention does not keep. */
   readonly which:
     { readonly names: readonly string[]; readonly force: boolean } | { readonly retention: Retention | null };
   readonly dryRun: boolean;
@@ -145,7 +160,7 @@ function select(catalog: Catalog, which: RemoveParams['which'], output: Output):
       );
     return points;
   }
-  const points = [...new Set(which.names)].map((name) => catalog.choose(name));
+  const points = [...new Set(which.names.map((name) => catalog.choose(name)))];
   const good = catalog.listed.filter(({ problem }) => problem === null);
   if (!which.force && good.length > 0 && good.every((point) => points.includes(point)))
     throw new FalconError(

@@ -9,6 +9,8 @@ export const reportSchema = z.object({
   /** ISO 8601. */
   at: z.string(),
   name: z.string().default(''),
+  /** What an operator has named it; null: retention applies to it. */
+  label: z.string().nullable().default(null),
   file: z.string(),
   /** These three are null if its manifest cannot be read. */
   kind: z.enum(['full', 'incremental']).nullable(),
@@ -49,11 +51,12 @@ export function describePoints(catalog: Catalog, only: readonly Point[] = catalo
     const times = files.map((file) => verified.get(file) ?? null);
     return times.includes(null) ? null : (times.sort()[0] ?? null);
   };
-  const reports = catalog.listed.map(({ at, name, file, manifest, files, problem }): PointReport => {
+  const reports = catalog.listed.map(({ at, name, label, file, manifest, files, problem }): PointReport => {
     const added = files.flatMap(visit);
     return {
       at: new Date(at).toISOString(),
       name,
+      label,
       file,
       kind: manifest && (files.some(({ parent }) => parent !== undefined) ? 'incremental' : 'full'),
       consistency: manifest && (manifest.consistency ?? 'crash'),

@@ -15,6 +15,8 @@ import { syncDirectory } from '../../lib/forced-file.js';
 export const expiredSuffix = '.expired';
 /** Behind a file: it has failed a verification. */
 export const damagedSuffix = '.damaged';
+/** Behind a point, and followed by its label. Retention keeps such a point. */
+export const labelInfix = '.name-';
 export const checksSuffix = '.checks.json';
 
 const checkSchema = z.object({

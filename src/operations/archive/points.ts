@@ -2,12 +2,16 @@
  * The points of a repository. Each is a backup whose first image is named by its time. A disk is a whole image, or an overlay
  * whose backing file is the same disk of an earlier point.
  */
-import { closeSync, openSync, readSync } from 'node:fs';
+import { createHash } from 'node:crypto';
+import { closeSync, lstatSync, openSync, readFileSync, readSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { field } from '../../adapters/snapshot/qcow2-layer.js';
-import { manifestSuffix } from '../../api/archive/manifest.js';
+import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
+import { isDiskHistory } from '../../guest/disk-changes.js';
+import type { DiskHistory } from '../../guest/disk-changes.js';
+import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { byName, readManifest } from './archive-files.js';
 import type { ExpectedFile } from './archive-files.js';
@@ -15,8 +19,28 @@ import type { ExpectedFile } from './archive-files.js';
 /** The manifest that a point will have once pruning has replaced one of its images. */
 export const nextManifestSuffix = `${manifestSuffix}.next`;
 
-/** The name of a point, or a time for the newest point up to then. */
+/** The name or the label of a point, or a time for the newest point up to then. */
 export type PointChoice = string | number;
+
+/** For a command on another machine. */
+export function choiceWords(choice: PointChoice | undefined): string[] {
+  if (choice === undefined) return [];
+  return ['--at', typeof choice === 'string' ? choice : new Date(choice).toISOString()];
+}
+
+/** A label is what an operator has named a point. It begins with a letter, so it is never an age, a time or a point's file name. */
+export function isPointLabel(text: string): boolean {
+  return /^[A-Za-z][\w.-]{0,63}$/.test(text);
+}
+
+/** Errors: USAGE. */
+export function requirePointLabel(text: string): string {
+  if (isPointLabel(text)) return text;
+  throw new FalconError(
+    'USAGE',
+    `a point's name is a letter and up to 63 more letters, digits, '.', '_' or '-', not ${JSON.stringify(text)}`,
+  );
+}
 
 export function nameAt(at: number): string {
   return `${new Date(at).toISOString().replaceAll(/[-:]|\.\d+/g, '')}.qcow2`;
@@ -49,6 +73,17 @@ export function hasNextInForce(file: string, locate = byName): boolean {
 /** Errors: BACKUP_INVALID. */
 export function manifestOf(file: string, locate = byName): BackupManifest {
   return readManifest(file, hasNextInForce(file, locate) ? nextManifestSuffix : manifestSuffix, locate);
+}
+
+/** The generations of a point's disks. Throws if they are missing or damaged. */
+export function historyOf(file: string, manifest: BackupManifest): DiskHistory {
+  const path = `${file}${historySuffix}`;
+  const isThere = byName(path) !== null && lstatSync(path).size <= bounds.backupHistoryMaxBytes;
+  const text = isThere ? readFileSync(path, 'utf8') : '';
+  const isIntact = createHash('sha256').update(text).digest('hex') === manifest.history;
+  const history: unknown = isIntact ? JSON.parse(text) : null;
+  if (!isDiskHistory(history)) throw new Error(`${path} is missing or damaged`);
+  return history;
 }
 
 export function backingName({ parent, suffix }: ManifestFile): string | null {

@@ -10,7 +10,14 @@ import { syncDirectory } from '../../lib/forced-file.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Catalog, Point } from './catalog.js';
 import { imagesOf, mergeImages, roomToMerge, settleManifest } from './point-merge.js';
-import { checksSuffix, damagedSuffix, expiredSuffix, setMarker, tryRemove } from './point-records.js';
+import {
+  checksSuffix,
+  damagedSuffix,
+  expiredSuffix,
+  labelInfix,
+  setMarker,
+  tryRemove,
+} from './point-records.js';
 import { trimRun } from './point-trim.js';
 import { nextManifestSuffix } from './points.js';
 import { allMerges, bytesOf, dueMerges, runsOf, unneeded } from './prune-plan.js';
@@ -21,10 +28,10 @@ import type { Retention } from './retention.js';
 import { Verifier } from './verifier.js';
 import type { Context } from './verifier.js';
 
-/** Only a manifest proves that files are a point of this repository. */
+/** Only a manifest proves that files are a point of this repository. One with a label never expires. */
 export function expiredBy(catalog: Catalog, retention: Retention | null): Point[] {
   const proven = catalog.listed.filter(({ manifest }) => manifest !== null);
-  return retention === null ? [] : expired(proven, retention);
+  return retention === null ? [] : expired(proven, retention).filter(({ label }) => label === null);
 }
 
 /** Its user holds both locks. Errors of all methods: BACKUP_FAILED, INTERRUPTED, those of the file system. */
@@ -137,7 +144,8 @@ const partSuffix = /^(|\.\d{1,2}|\.kernel|\.initrd|\.uefi-(vars|code)|\.definiti
 function deleteFiles({ file, manifest, suffixes }: Point): void {
   const parts =
     manifest?.files.map(({ suffix }) => suffix) ?? suffixes.filter((suffix) => partSuffix.test(suffix));
-  const records = [historySuffix, checksSuffix, nextManifestSuffix, manifestSuffix, expiredSuffix];
+  const labels = suffixes.filter((suffix) => suffix.startsWith(labelInfix));
+  const records = [...labels, historySuffix, checksSuffix, nextManifestSuffix, manifestSuffix, expiredSuffix];
   for (const suffix of [...parts, ...parts.map((part) => `${part}${damagedSuffix}`), ...records]) {
     const path = `${file}${suffix}`;
     if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === false) rmSync(path);

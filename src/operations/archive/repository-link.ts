@@ -16,26 +16,20 @@ import { startSshAsUser } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { monotonicMs } from '../../lib/time.js';
 import type { Output } from '../output.js';
-import type { StepProgress } from '../progress.js';
 import { endOfCommand } from './archive-remote.js';
+import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
 import type { Context } from './verifier.js';
-import { Work } from './work.js';
 
 /** A login shell may print something, too. */
 const prefix = 'falcon-repository ';
 
 /** Earlier releases send none of the fields that have a default. */
-const messageSchema = z.object({
+const messageSchema = noticeSchema.extend({
   opened: z
     .object({ id: z.string(), base: baseSchema.nullable(), hasFreed: z.boolean().default(false) })
-    .optional(),
-  warning: z.string().optional(),
-  progress: z
-    .object({ step: z.string(), bytes: z.number().optional(), ofBytes: z.number().optional() })
     .optional(),
   received: z
     .object({
@@ -44,6 +38,7 @@ const messageSchema = z.object({
       consistency: z.enum(consistencies),
       incremental: z.boolean(),
       readBytes: z.number().nullable(),
+      bytes: z.number().nullable().default(null),
       pruned: z.int(),
       crashReason: z.string().nullable().default(null),
       damaged: z.int().default(0),
@@ -68,10 +63,10 @@ export async function openTarget(
   const expect = async <Key extends 'opened' | 'received'>(key: Key): Promise<NonNullable<Message[Key]>> => {
     for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
       const at = line.value.indexOf(prefix);
-      const message = at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
-      const { warning, progress, [key]: wanted } = message;
-      if (warning !== undefined) warn(warning);
-      if (progress !== undefined) work.onProgress(progress.step, progress.bytes, progress.ofBytes);
+      const message: Message =
+        at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
+      const wanted = message[key];
+      relayNotice(message, { work, warn });
       if (wanted !== undefined) return wanted;
     }
     interrupt?.check();
@@ -109,15 +104,16 @@ async function forward(chunks: AsyncIterator<Buffer>, sink: Writable): Promise<v
   sink.end();
 }
 
-function orderWords({ cluster, id, full, retention }: RepositoryOrder): string[] {
-  return ['--cluster', cluster, ...repositoryWords({ id, full, retention })];
+function orderWords({ cluster, ...order }: RepositoryOrder): string[] {
+  return ['--cluster', cluster, ...repositoryWords(order)];
 }
 
 /** The options that `falcon backup` and `falcon points receive` share. */
-export function repositoryWords({ id, full, retention }: Omit<RepositoryOrder, 'cluster'>): string[] {
+export function repositoryWords({ id, full, retention, name }: Omit<RepositoryOrder, 'cluster'>): string[] {
   return [
     ...(id === null ? [] : ['--repository-id', id]),
     ...(full ? ['--full'] : []),
+    ...(name === undefined ? [] : ['--name', name]),
     ...(retention === null
       ? []
       : ['--keep-daily', `${retention.keepDaily}`, '--keep-weekly', `${retention.keepWeekly}`]),
@@ -135,19 +131,12 @@ export async function serveRepository(
   let repository: OpenRepository | null = null;
   const interrupt = new Interrupt();
   let silence: NodeJS.Timeout | undefined;
-  let reportAt = 0;
-  const onProgress: StepProgress = (step, bytes, ofBytes) => {
+  const { context, stop } = remoteContext(sendMessage, () => {
     interrupt.check();
     silence?.refresh();
-    if (monotonicMs() < reportAt) return;
-    reportAt = monotonicMs() + bounds.statusWatchMs;
-    sendMessage({ progress: { step, bytes, ofBytes } });
-  };
+  });
   try {
-    repository = await openHere(directory, order, {
-      work: new Work(onProgress),
-      warn: (warning) => sendMessage({ warning }),
-    });
+    repository = await openHere(directory, order, context);
     silence = setTimeout(
       () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
       bounds.backupSilenceMs,
@@ -158,6 +147,7 @@ export async function serveRepository(
     const received = await repository.receive(input);
     sendMessage({ received: { ...received, files: [...received.files] } });
   } finally {
+    stop();
     clearTimeout(silence);
     input.destroy();
     interrupt.dispose();

@@ -1,5 +1,4 @@
 /** A directory with the backup points of one VM (points.ts), opened to receive the next one. */
-import { createHash } from 'node:crypto';
 import { existsSync, lstatSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
@@ -8,7 +7,6 @@ import { z } from 'zod';
 import type { Lock } from '../../adapters/lock.js';
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
-import { historySuffix } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
@@ -20,8 +18,8 @@ import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
 import { damagedChainFile } from './damage-markers.js';
 import { describePoints, usedBytes } from './point-list.js';
-import { setMarker, tryRemove } from './point-records.js';
-import { nameAt, timeOfName } from './points.js';
+import { labelInfix, setMarker, tryRemove } from './point-records.js';
+import { historyOf, nameAt, timeOfName } from './points.js';
 import { expiredBy, Pruner } from './prune.js';
 import {
   freeBytes,
@@ -44,6 +42,8 @@ export interface RepositoryOrder {
   readonly full: boolean;
   /** null: nothing is pruned. */
   readonly retention: Retention | null;
+  /** The new point's label, which no other point may have. */
+  readonly name?: string | undefined;
 }
 
 /** What a sender has to know of the newest point. */
@@ -55,6 +55,8 @@ export const baseSchema = z.object({
 export type Base = z.infer<typeof baseSchema>;
 
 export interface Received extends Stored {
+  /** The room that the point adds; null: the target's release does not tell. */
+  readonly bytes: number | null;
   /** How many points have expired. */
   readonly pruned: number;
   /** How many are known not to restore. */
@@ -164,6 +166,12 @@ class LocalRepository implements OpenRepository {
 
   async prepare(): Promise<void> {
     const { directory, order } = this;
+    const namesake = this.catalog.listed.find(({ label }) => label !== null && label === order.name);
+    if (namesake !== undefined)
+      throw new FalconError(
+        'BACKUP_REFUSED',
+        `the point of ${new Date(namesake.at).toISOString()} is named ${order.name}; choose another name, or remove that point`,
+      );
     const newest = this.points.at(-1);
     await this.verify(async (verifier) => {
       if (newest?.problem === null && !order.full)
@@ -204,9 +212,12 @@ class LocalRepository implements OpenRepository {
         'BACKUP_INVALID',
         `${point().problem}; the new point builds on it, so the next backup is a full one`,
       );
+    // Last, so that a backup which starts over finds the label free.
+    this.label(point());
     const reports = describePoints(this.catalog);
     return {
       ...stored,
+      bytes: reports.find(({ name }) => name === point().name)!.bytes,
       pruned: this.pruned,
       damaged: reports.filter(({ problem }) => problem !== null).length,
       verifiedAt: reports.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()[0] ?? null,
@@ -215,6 +226,12 @@ class LocalRepository implements OpenRepository {
 
   close(): void {
     this.lock.release();
+  }
+
+  private label({ file }: Point): void {
+    const { name } = this.order;
+    if (name !== undefined && !setMarker(`${file}${labelInfix}${name}`))
+      throw new FalconError('BACKUP_FAILED', `${file} is stored, but cannot be named ${name}`);
   }
 
   private destination(onUnreadable: () => void): Destination {
@@ -297,12 +314,8 @@ function baseOf(catalog: Catalog, { name, file, at, problem, manifest, disks }: 
   if (why != null) throw new Error(why);
   if (read(join(catalog.directory, damagedChainFile)) === name) throw new Error('it was found damaged');
   if (disks.some((disk) => catalog.withBacking([disk]).length >= bounds.backupChainMax)) return null;
-  const text = read(`${file}${historySuffix}`) ?? '';
-  if (createHash('sha256').update(text).digest('hex') !== manifest!.history)
-    throw new Error(`${file}${historySuffix} is missing or damaged`);
-  const history: unknown = JSON.parse(text);
   return baseSchema.parse({
-    history,
+    history: historyOf(file, manifest!),
     disks: manifest!.vm.disks.map((disk) => disk.name),
     files: manifest!.files,
   });

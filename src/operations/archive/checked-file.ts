@@ -1,0 +1,75 @@
+/** An open file of a point, whose parts (digests.ts) are verified once each, when they are first needed. */
+import { lstatSync, statSync } from 'node:fs';
+import type { Stats } from 'node:fs';
+import { basename } from 'node:path';
+
+import type { Range } from '../../adapters/snapshot/archive-filter.js';
+import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
+import { FalconError } from '../../lib/errors.js';
+import { checksumFault, sizeFault } from './archive-files.js';
+import type { PointFile } from './catalog.js';
+import { markDamaged } from './damage-markers.js';
+import { digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';
+import type { Contents } from './digests.js';
+import { unrecordedWarning } from './point-records.js';
+import type { Check } from './point-records.js';
+import type { Context } from './verifier.js';
+
+export class CheckedFile {
+  readonly file: PointFile;
+  /** Leads to the open file. */
+  readonly source: string;
+  private readonly contents: Contents;
+  private readonly status: Stats;
+  private readonly check: Check | null;
+  private readonly context: Context;
+  private readonly parts: readonly Range[];
+  private readonly verified = new Set<number>();
+  private readonly advance: Advance;
+
+  /** `source`: null if it is missing. `check`: without one the whole file is read. Errors: BACKUP_INVALID. */
+  constructor(file: PointFile, source: string | null, check: Check | null, context: Context) {
+    const status = source === null ? null : statSync(source);
+    const fault = sizeFault(file, status);
+    if (fault !== null) throw new FalconError('BACKUP_INVALID', fault);
+    this.file = file;
+    this.source = source!;
+    this.status = status!;
+    this.contents = { ...file, path: source! };
+    this.check = check;
+    this.context = context;
+    this.parts = partRanges(file.bytes);
+    this.advance = context.work.step(`verifying ${basename(file.path)}`);
+  }
+
+  /** Damage is recorded in the repository. Errors: BACKUP_INVALID, INTERRUPTED. */
+  async verify({ start, length }: Range): Promise<void> {
+    const partBytes = this.parts[0]?.length ?? 1;
+    const end = Math.min(Math.ceil((start + length) / partBytes), this.parts.length);
+    for (let part = Math.floor(start / partBytes); part < end; part++) {
+      if (this.verified.has(part)) continue;
+      const digest =
+        this.check && (await unlessUnreadable(partDigest(this.contents, this.parts[part]!, this.advance)));
+      // The record itself may be what is damaged.
+      if (digest === null || digest !== this.check?.parts[part]) return this.verifyWhole();
+      this.verified.add(part);
+    }
+  }
+
+  /** After a read, for which the earlier verification must still hold. Errors: BACKUP_INVALID. */
+  requireUnchanged(): void {
+    if (statSync(this.source).mtimeMs !== this.status.mtimeMs)
+      throw new FalconError('BACKUP_INVALID', `${this.file.path} was changed while it was read`);
+  }
+
+  private async verifyWhole(): Promise<void> {
+    const { path, sha256 } = this.file;
+    const digests = await unlessUnreadable(digestsOf(this.contents, this.advance));
+    if (digests?.sha256 === sha256) return this.parts.forEach((_range, part) => this.verified.add(part));
+    this.requireUnchanged();
+    // Pruning may have given the name to a merged image since.
+    const hasItsName = lstatSync(path, { throwIfNoEntry: false })?.ino === this.status.ino;
+    if (hasItsName && !markDamaged([path])) this.context.warn(unrecordedWarning(path));
+    throw new FalconError('BACKUP_INVALID', checksumFault(this.file));
+  }
+}
