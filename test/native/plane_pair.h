@@ -1,7 +1,9 @@
 // Two data planes on the simulated fabric, step by step.
 #pragma once
 
+#include <functional>
 #include <memory>
+#include <vector>
 
 #include "check.h"
 #include "fabric/sim.h"
@@ -18,8 +20,12 @@ struct FixedClock final : Clock {
   Nanoseconds per_look = 0;  // what happens between two looks takes so long
 };
 
-struct Nowhere final : WireSink {
-  bool Write(Frame) override { return true; }
+struct RecordingWire final : WireSink {
+  bool Write(Frame frame) override {
+    frames.emplace_back(frame.begin(), frame.end());
+    return true;
+  }
+  std::vector<std::vector<std::byte>> frames;
 };
 
 struct Member {
@@ -42,7 +48,7 @@ class Pair {
  public:
   explicit Pair(size_t ring_bytes, size_t members = 3, bool guests = false, bool force = true,
                 const SimOptions& sim = {.lazy_completions = true}, const LogSizes& log = {},
-                bool holds_output = false)
+                bool holds_output = false, const std::function<void(PlaneOptions*)>& adjust = {})
       : network(sim) {
     for (PeerId i = 0; i < 2; ++i) {
       PlaneOptions options;
@@ -53,6 +59,7 @@ class Pair {
       options.log_bytes = 1 << 20;
       options.log_entries = 1 << 12;
       options.ring_bytes = ring_bytes;
+      if (adjust) adjust(&options);
       WalOptions wal;
       wal.directory = "/wal";
       wal.force = force;
@@ -118,7 +125,7 @@ class Pair {
 
   SimNetwork network;
   FixedClock clock;
-  Nowhere wire;
+  RecordingWire wire;
   Member member[2];
 
  private:

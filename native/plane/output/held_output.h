@@ -4,7 +4,7 @@
 // Every frame that tells something has a number, whether it waits or not. Frames leave in their
 // order, up to a number that the deciding thread gives: a state that was captured when the last was
 // `n` covers all up to `n`. What other guests have said, too, leaves as soon as they have: each
-// frame by itself (Next, Remove).
+// frame by itself (Next, Remove), if output_order.h allows it.
 #pragma once
 
 #include <cstddef>
@@ -50,6 +50,7 @@ class HeldOutput {
     Frame frame;
   };
   [[nodiscard]] uint64_t first() const { return head_; }
+  [[nodiscard]] uint64_t end() const { return tail_; }
   bool Next(uint64_t* at, Waiting* waiting) const;
   void Remove(uint64_t position, Nanoseconds now);
   // Nobody will hear what waits, and what comes waits.

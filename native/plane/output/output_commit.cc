@@ -195,10 +195,11 @@ int OutputCommit::Release(Nanoseconds now) {
   HeldOutput::Waiting one{};
   // Checkpoints cover frames in their order.
   const bool in_order = may_release_ && !WantsMarks();
+  if (may_release_) order_.Reset();
   for (uint64_t at = held_.first(); may_release_ && held_.Next(&at, &one);) {
     const bool covered = IsCovered(one);
     if (!covered && in_order) break;
-    if (!covered) continue;
+    if (!covered || order_.MustWait(one.frame, one.position)) continue;
     if (frames >= kFramesPerRound || !MayTransmit()) return frames;
     Transmit(one);
     // A large frame costs about as much as a fourth of its segments.
@@ -236,6 +237,7 @@ void OutputCommit::NoteBehind(Nanoseconds now) {
 void OutputCommit::GuestEnds() {
   held_.Clear();
   acks_.Clear();
+  order_.Reset();
 }
 
 void OutputCommit::GuestBegins(Op since) {
@@ -278,6 +280,10 @@ bool OutputCommit::TakeAck(Frame frame, Op input) {
     return !acks_.Take(frame, parts_.clock->Now(), {}, input);
   parts_.transmit(frame);
   return true;
+}
+
+bool OutputCommit::IsEarlyReset(Frame frame) {
+  return held_.bytes() > 0 && ParseFrame(frame).Has(kTcpRst) && order_.MustWait(frame);
 }
 
 OutputPlace OutputCommit::PlaceOf(Frame frame) {

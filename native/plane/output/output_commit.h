@@ -17,6 +17,7 @@
 #include "plane/output/comparison.h"
 #include "plane/output/habits.h"
 #include "plane/output/output_backlog.h"
+#include "plane/output/output_order.h"
 #include "plane/output/slow_responses.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
@@ -70,6 +71,8 @@ class OutputCommit {
   [[nodiscard]] bool Take(Frame frame, Op input);
   // The same for a frame that tells only of input, such as an acknowledgement.
   [[nodiscard]] bool TakeAck(Frame frame, Op input);
+  // Whether the frame is a reset that would overtake held output of its connection.
+  [[nodiscard]] bool IsEarlyReset(Frame frame);
   // False on a primary whose backups are all passive.
   [[nodiscard]] bool WantsMarks() const;
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
@@ -141,6 +144,7 @@ class OutputCommit {
   Parts parts_;
   HeldOutput held_;
   HeldOutput acks_;
+  OutputOrder order_{&held_};
   Comparison comparison_;
   Habits habits_;
   SlowResponses slow_responses_;

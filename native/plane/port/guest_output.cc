@@ -62,6 +62,7 @@ void GuestPort::ToWire(Frame frame) {
 }
 
 void GuestPort::ToWireAtOnce(Frame frame) {
+  if (commit_ != nullptr && commit_->IsEarlyReset(frame)) return ToWire(frame);
   if (!delivers_early_ || IsNeighbourTalk(frame, ParseFrame(frame))) return WriteIfLeased(frame);
   if (!commit_->TakeAck(frame, input_op_)) ++frames_gated_;
 }
