@@ -21,6 +21,7 @@ const tasks: Readonly<Record<string, Modules>> = {
     reboot: () => import('./commands/reboot.js'),
     reset: () => import('./commands/reboot.js'),
     console: () => import('./commands/console.js'),
+    agent: () => import('./commands/agent.js'),
     screenshot: () => import('./commands/screenshot.js'),
   },
   Monitor: {

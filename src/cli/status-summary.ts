@@ -4,6 +4,8 @@ import { memberIn, verdictOf } from '../api/admin/protection.js';
 import type { GuestState, ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
+import { leaderOf } from '../operations/observe/survival.js';
+import { usageLines } from '../operations/observe/usage-text.js';
 import { progressText } from '../operations/observe/wait-reasons.js';
 import { answered } from '../operations/replicas.js';
 import { aligned } from './columns.js';
@@ -42,8 +44,10 @@ export function statusSummary(
   const fitted = cells.map((row, index) => (isLong(index) ? row.with(-1, 'see below') : row));
   const backups =
     verdictSource?.schedule === undefined ? [] : scheduleLines(verdictSource.schedule).slice(0, 1);
+  const usage =
+    verdictSource?.usage === undefined ? [] : usageLines(verdictSource.usage, leaderOf(verdictSource));
   return [
-    ...[...headLines(config, rows).slice(0, -1), ...backups, ''].flatMap(folded),
+    ...[...headLines(config, rows).slice(0, -1), ...usage, ...backups, ''].flatMap(folded),
     ...aligned([titles, ...fitted]),
     ...pathLines(rows),
     ...[

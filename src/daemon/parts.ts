@@ -57,6 +57,7 @@ import { sessionFiles } from './setup/session-files.js';
 import { ShapeFollower } from './state/shape-follower.js';
 import { namedVerdict } from './observe/status.js';
 import type { StatusSources } from './observe/status.js';
+import { UsageSampler } from './observe/usage-sampler.js';
 import { VerdictRelay } from './observe/verdict-relay.js';
 import { recoverLog } from './state/storage.js';
 import type { RecoveredLog, Stored } from './state/storage.js';
@@ -83,6 +84,7 @@ export class Parts {
   readonly engine: ReplicaEngine;
   readonly placement: Placement | null;
   readonly scheduler: ArchiveScheduler;
+  readonly usage: UsageSampler;
   readonly tally = new Tally();
   readonly departure: DepartureDriver;
   /** null until the peers are joined. */
@@ -153,12 +155,18 @@ export class Parts {
       ...{ clock: { now }, log: this.logNamed, hasPower: config.vm.kind === 'qemu' },
       led: () => this.led(),
     });
+    this.usage = new UsageSampler({
+      qemu: this.vm.qemu ?? null,
+      isVm: () => this.engine.vm.hasConsole,
+      taps: () => cardsOf(running.current.vm).map(({ tap }) => tap),
+    });
     this.placement = this.makePlacement();
     this.scheduler = this.makeScheduler();
   }
 
   readonly relay = new VerdictRelay({
     own: () => namedVerdict(this.sources()),
+    usage: () => this.usage.current,
     primary: () => this.engine.primary,
     speaks: this.speaks,
     send: (peer, bytes) => this.plane.sendMail(peer, bytes),
@@ -183,6 +191,7 @@ export class Parts {
     members: this.members.all,
     pathsTo: (peer) => this.bootstrap?.routes.statusOf(peer, this.engine.vm.roster.receivesFrom(peer)) ?? [],
     schedule: this.scheduler.status,
+    usage: this.usage.current,
   });
 
   private engineOptions(): EngineOptions {
@@ -279,7 +288,7 @@ export class Parts {
   }
 
   private async led(): Promise<DepartureFacts['led']> {
-    const verdict = await this.relay.ask();
+    const { verdict } = await this.relay.ask();
     const { primary } = this.engine;
     if (verdict === null || primary === null) return null;
     return { primary, verdict: renamed(verdict, (name) => idOf(this.stored.running.current, name)) };

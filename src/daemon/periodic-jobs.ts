@@ -41,6 +41,7 @@ export function startPeriodicJobs(parts: Parts): SideJob[] {
     'leader placement': (job) => placement?.start(job),
     'limit events': (job) => job.every(bounds.limitLookMs, () => limits.look(now())),
     metrics: (job) => startMetrics(job, { tally, logger, sources, replica, manager, now }),
+    'guest usage': (job) => parts.usage.start(job),
     'RDMA link log': (job) => logRdmaLink(job, replica, logger),
     'tap watch': (job) =>
       job.every(bounds.tapRestoreMs, () => {

@@ -71,6 +71,9 @@ export function restrictHandlers(handlers: Handlers): Handlers {
   return {
     ...handlers,
     ask: (params) => {
+      // The agent runs any program as the guest's root, without a login.
+      if (params.method === ('agent' satisfies AdminMethod))
+        throw new FalconError('HOST_RESTRICTED', 'use your own key for falcon agent');
       if (namesPath(params.method, params.params)) allowedPaths();
       return handlers.ask(params);
     },

@@ -215,6 +215,19 @@ export const defaultBounds = {
   /** How long a guest may take to flush and freeze its file systems, and how long they stay frozen at most. */
   agentFreezeMs: 30_000,
   agentFrozenMs: 5_000,
+  /** An agent that has been silent for so long has its parser reset. */
+  agentResetMs: 3_000,
+  /** How long an operator's request may take by default, and how large it and any reply may be. */
+  agentRequestMs: 30_000,
+  agentRequestMaxBytes: 64 * 1024,
+  agentReplyMaxBytes: 256 * 1024,
+  /** How often the agent is asked for the guest's addresses, and how much of its reply is kept. */
+  agentAddressesMs: 15_000,
+  agentAddressesMax: 16,
+  agentInterfaceMaxChars: 32,
+  /** How often the primary samples its guest's counters, and for how long it reports a sample. */
+  usageSampleMs: 2_000,
+  usageStaleMs: 10_000,
   /** How long a guest stands still for a disk that has failed before that is tried again. */
   diskRetryMs: 1_000,
   /** How long the server of a backup's image may take to start, and to end. */

@@ -11,6 +11,11 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   ADDRESS_TAKEN:
     'Choose a free address. If the VM itself still runs there, pass `--unchecked` and stop it before `falcon up`.',
   ADMIN_BUSY: 'Retry, and look for a client that keeps connections to `admin.sock` open.',
+  AGENT_FAILED: "The detail is the agent's. `falcon agent DIR guest-info` lists the commands that it allows.",
+  AGENT_TIMEOUT:
+    'Check in the guest whether the request has run before you repeat it with a longer `--timeout`.',
+  AGENT_UNAVAILABLE:
+    'Set `vm.ready` to `agent`, and start `qemu-guest-agent` in the guest. It is safe to retry.',
   ALREADY_RUNNING: 'Check with `falcon status`. Start a single missing replica with `falcon up --node`.',
   BACKUP_FAILED:
     'No incomplete image is kept. Fix the cause in the detail, often a lack of space, and run the backup again.',

@@ -248,8 +248,43 @@ const schedule: readonly Metric[] = [
   ),
 ];
 
+const guest: readonly Metric[] = [
+  gauge('falcon_guest_uptime_seconds', "The guest's uptime, which survives failovers.", ({ status }) =>
+    status.usage?.uptimeMs == null ? null : status.usage.uptimeMs / 1000,
+  ),
+  counter(
+    'falcon_guest_cpu_seconds_total',
+    'CPU time of all vCPUs on this host.',
+    ({ status }) => status.usage && status.usage.cpuMs / 1000,
+  ),
+  counter('falcon_guest_disk_bytes_total', 'Bytes that the guest has read and written.', ({ status }) =>
+    status.usage?.disks.flatMap(({ name, readBytes, writtenBytes }) =>
+      byLabel('direction', { read: readBytes, write: writtenBytes }, { disk: name }),
+    ),
+  ),
+  counter('falcon_guest_disk_requests_total', 'Read and write requests of the guest.', ({ status }) =>
+    status.usage?.disks.flatMap(({ name, reads, writes }) =>
+      byLabel('direction', { read: reads, write: writes }, { disk: name }),
+    ),
+  ),
+  counter('falcon_guest_network_bytes_total', 'Bytes to and from the guest.', ({ status }) =>
+    status.usage?.nics.flatMap(({ name, receivedBytes, sentBytes }) =>
+      byLabel('direction', { receive: receivedBytes, transmit: sentBytes }, { nic: name }),
+    ),
+  ),
+  counter('falcon_guest_network_frames_total', 'Frames to and from the guest.', ({ status }) =>
+    status.usage?.nics.flatMap(({ name, receivedFrames, sentFrames }) =>
+      byLabel('direction', { receive: receivedFrames, transmit: sentFrames }, { nic: name }),
+    ),
+  ),
+  gauge('falcon_guest_address_info', '1 for each address that the guest agent reports.', ({ status }) =>
+    status.usage?.addresses?.map((one) => [{ interface: one.interface, address: one.address }, 1]),
+  ),
+];
+
 export const catalog: readonly Metric[] = [
   protection,
+  guest,
   consensus,
   latency,
   checkpoints,

@@ -72,7 +72,7 @@ export async function fetchElected(cluster: OpenCluster): Promise<StatusRow[]> {
 
 /**
  * The primary's status. If the primary cannot be asked from here, that of a member which follows it, with the primary's verdict
- * as `protection`. null: there is neither.
+ * as `protection`, and its `usage`. null: there is neither.
  */
 export async function verdictBearer(
   cluster: OpenCluster,
@@ -82,11 +82,11 @@ export async function verdictBearer(
   const [follower] = answered(rows).sort((a, b) => b.view - a.view);
   if (primary !== null || follower?.primary == null) return primary;
   // An older release does not know the request.
-  const { verdict } = await cluster
+  const { verdict, ...rest } = await cluster
     .host(follower.node)
     .ask('verdict')
     .catch(() => ({ verdict: null }));
-  return verdict === null ? null : { ...follower, protection: verdict };
+  return verdict === null ? null : { ...follower, ...rest, protection: verdict };
 }
 
 async function fetchOne(cluster: OpenCluster, name: string, signal: AbortSignal): Promise<StatusRow> {

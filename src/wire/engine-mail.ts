@@ -36,6 +36,9 @@ export const readinessProtocol = 12;
 /** From this protocol on, a primary tells its verdict to a member that asks. */
 export const relayProtocol = 12;
 
+/** From this version, a relayed verdict comes with the guest's usage. */
+export const usageProtocol = 14;
+
 /** From this protocol on, the cluster record has a backup schedule. */
 export const scheduleProtocol = 12;
 

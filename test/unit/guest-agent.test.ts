@@ -30,6 +30,7 @@ async function agentOf(t: Test, clock: MockClock, guest: Guest): Promise<GuestAg
   t.teardown(() => [socket.destroy(), channel.close()]);
   socket.write('{"half of a line from before a failover\n');
   createInterface(socket).on('line', (line) => {
+    if (!line.startsWith('{')) return void socket.write('{"error": {"desc": "JSON parse error"}}\n');
     const { execute, id } = JSON.parse(line) as { execute: string; id?: number };
     const freezes = execute === 'guest-fsfreeze-freeze';
     if (freezes && guest.refuses)

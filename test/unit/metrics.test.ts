@@ -19,6 +19,7 @@ import type { MetricsSample } from '../../src/metrics/sample.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { freePorts, occupy } from '../support/ports.js';
+import { sampleUsage } from '../support/usage.js';
 import { rowsOf, threeHosts } from '../support/verdicts.js';
 
 const read = (path: string): string => readFileSync(join(repositoryRoot, path), 'utf8');
@@ -37,6 +38,7 @@ function sampleOf(node: 0 | 1): MetricsSample {
       ...rowsOf({ tolerated: 0, standings: { h3: 'unreachable' } })[node]!,
       cluster: 'db',
       version: '1.0.0',
+      usage: node === 0 ? sampleUsage : undefined,
       commitOp: 7,
       lagOps: 0,
       link: { writtenBytes: 1, errors: 0 },

@@ -32,6 +32,7 @@ void t.test('a request with a path reaches the daemon only if that has a list to
     t.equal(handlers.ask({ ...replica, method, params: {} }), 'passed');
   writeFileSync(list, '');
   for (const request of requests) t.equal(handlers.ask({ ...replica, ...request }), 'passed');
+  t.throws(() => handlers.ask({ ...replica, method: 'agent', params: { execute: 'guest-exec' } }), refused);
 });
 
 void t.test('a new replica has no approvals, and no record of unprotect', async (t) => {

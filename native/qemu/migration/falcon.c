@@ -14,6 +14,7 @@
 #include "qapi/qapi-commands-run-state.h"
 #include "qemu/error-report.h"
 #include "qemu/rcu.h"
+#include "qemu/timer.h"
 #include "qemu/units.h"
 #include "falcon.h"
 #include "falcon-hooks.h"
@@ -229,5 +230,6 @@ FalconInfo *qmp_query_falcon(Error **errp)
     info->frozen = falcon_is_frozen();
     info->dirty_log = falcon_dirty_log_active();
     info->ram_blocks = ram_blocks();
+    info->clock_ns = qemu_clock_get_ns(QEMU_CLOCK_VIRTUAL);
     return info;
 }

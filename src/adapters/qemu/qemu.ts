@@ -116,6 +116,10 @@ export class QemuGuest implements GuestRunner {
     return this.run?.machine.process.pid ?? null;
   }
 
+  get isHeld(): boolean {
+    return this.held;
+  }
+
   get hasLostTpm(): boolean {
     return this.run?.machine.process.hasLostTpm() ?? false;
   }

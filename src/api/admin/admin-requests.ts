@@ -7,6 +7,7 @@ import type { Verdict } from '../../guest/verdict.js';
 import { scopes, severities } from '../../guard/types.js';
 import { dayMs, fitsDays } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
+import type { GuestUsage } from '../../lib/guest-usage.js';
 import type { AuditResult } from './audit.js';
 import { nodeSchema, timingSchema } from '../config/cluster-config.js';
 import type { ClusterConfig } from '../config/config.js';
@@ -71,6 +72,14 @@ const scheduleSchema = z
     path: ['everyMs'],
     message: 'must divide a day, or be whole days',
   });
+
+export const agentCommandSchema = z.object({
+  execute: z
+    .string()
+    .regex(/^[\w.-]{1,100}$/, "must be a command's name")
+    .describe("The agent's command."),
+  arguments: z.record(z.string(), z.unknown()).optional().describe('Its arguments.'),
+});
 
 export const adminRequests = {
   status: {
@@ -200,8 +209,8 @@ export const adminRequests = {
   verdict: {
     description: "Get the primary's verdict from any member, which asks for it over the replication link.",
     params: none,
-    result: returns<{ readonly verdict: Verdict<string> | null }>(
-      '`{verdict}`: as `protection` in `status`; `null`: no primary has answered',
+    result: returns<{ readonly verdict: Verdict<string> | null; readonly usage?: GuestUsage }>(
+      '`{verdict, usage}`: as `protection` and `usage` in `status`; `verdict` is `null` if no primary has answered',
     ),
   },
   'allow-migration': {
@@ -248,6 +257,19 @@ export const adminRequests = {
       'After a snapshot: write which extents of the disks here have changed to a file on this host.',
     params: z.object({ since: z.int().min(0).describe('The generation after which changes count.') }),
     result: returns<{ readonly path: string }>('`{path}`'),
+  },
+  agent: {
+    description:
+      'Pass a request to the guest agent, and reply once the in-sync backups have its effects. Primary only.',
+    params: agentCommandSchema.extend({
+      timeoutMs: z
+        .int()
+        .min(1)
+        .max(dayMs)
+        .default(bounds.agentRequestMs)
+        .describe('How long the agent may take.'),
+    }),
+    result: returns<{ readonly reply: string }>("`{reply}`: the agent's JSON, as text"),
   },
   'fs-freeze': {
     description:

@@ -6,6 +6,7 @@ import type { Bounds } from '../../lib/bounds.js';
 import type { Vcpu } from '../../lib/cpu.js';
 import type { DiskContent } from '../../lib/disks.js';
 import type { Formats } from '../../lib/formats.js';
+import type { GuestUsage } from '../../lib/guest-usage.js';
 import type { ReleaseMode } from '../../lib/release-mode.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 import type { BackupsStatus } from '../config/backups.js';
@@ -400,6 +401,8 @@ export interface ReplicaStatus {
   };
   /** null: a witness, or a cluster without a VM. */
   readonly hardware: HardwareStatus | null;
+  /** Absent: the VM does not run on this replica, or has not been sampled yet. */
+  readonly usage?: GuestUsage;
   /** Absent: no backups are scheduled. */
   readonly schedule?: ScheduleStatus;
   /** Absent: an older release, or no virtual hardware. */

@@ -4,6 +4,7 @@ import type { AdminHandlers } from '../../api/admin/server.js';
 import { loadCluster } from '../../api/directory/cluster.js';
 import { acceptedSecrets, secretDigest } from '../../api/directory/secret.js';
 import { bounds } from '../../lib/bounds.js';
+import { askAgent } from './agent-request.js';
 import { allowMigration } from './allow-migration.js';
 import { audit } from './audit.js';
 import { noteDisksEqual } from '../archive/chains.js';
@@ -37,7 +38,8 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
   const self = parts.members.self.index;
   return {
     status: () => ({ ...replicaStatus(sources()), shape: shapes.status }),
-    verdict: async () => ({ verdict: await parts.relay.ask() }),
+    verdict: () => parts.relay.ask(),
+    agent: (params) => askAgent({ vm: engine.vm, agent: () => qemu?.agent ?? null }, params),
     shutdown: () => {
       shutDown();
       return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };

@@ -26,6 +26,7 @@ const actions: readonly AdminMethod[] = [
   'backup-now',
   'dump',
   'discard',
+  'agent',
 ];
 
 export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder, 'record'>): AdminHandlers {
@@ -33,6 +34,8 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
   const shown = (method: AdminMethod, params: object): object | null => {
     if (method === 'restart-vm') return restarts.shown(params as AdminParams<'restart-vm'>);
     if (method === 'member-add') return { node: (params as AdminParams<'member-add'>).node.name };
+    // Its arguments may hold a password.
+    if (method === 'agent') return { execute: (params as AdminParams<'agent'>).execute };
     if (method === 'reshape') return (params as AdminParams<'reshape'>).step === 'commit' ? {} : null;
     if (method === 'audit' && (params as AdminParams<'audit'>).checkpoints === undefined) return null;
     return params;
@@ -58,7 +61,7 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
       } catch (error) {
         const { code, message } = asFalconError(error);
         // The command goes on to ask the primary.
-        if (code !== 'NOT_PRIMARY') record(`${code}: ${message}`, true);
+        if (code !== 'NOT_PRIMARY') record(method === 'agent' ? code : `${code}: ${message}`, true);
         throw error;
       }
     };

@@ -29,6 +29,7 @@ import type { ReplicaEngine } from '../../engine/replica.js';
 import type { FailoverTimes } from '../../engine/members/failover-clock.js';
 import type { GuestState } from '../../guest/state.js';
 import type { Vcpu } from '../../lib/cpu.js';
+import type { GuestUsage } from '../../lib/guest-usage.js';
 import { tenths } from '../../lib/units.js';
 import type { PathStatus } from '../../paths/pairs.js';
 import type { DataPlane } from '../../ports/data-plane.js';
@@ -66,6 +67,7 @@ export interface StatusSources {
   readonly members: readonly BootstrapMember[];
   readonly pathsTo: (peer: number) => readonly PathStatus[];
   readonly schedule: ScheduleStatus | null;
+  readonly usage: GuestUsage | null;
 }
 
 /** null: this replica does not lead. */
@@ -147,6 +149,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     },
     ...(sources.cpu === null ? {} : { cpu: sources.cpu }),
     ...(sources.schedule && { schedule: sources.schedule }),
+    ...(sources.usage && { usage: sources.usage }),
     hardware: sources.hardware && {
       ...sources.hardware,
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],

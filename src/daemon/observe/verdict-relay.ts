@@ -1,4 +1,4 @@
-/** Fetches the primary's verdict over the replication link, for a command on a host that cannot reach the primary by ssh. */
+/** Fetches the primary's verdict and the guest's usage over the replication link, for a command on a host that cannot reach the primary by ssh. */
 import { pack, unpack } from 'msgpackr';
 import { z } from 'zod';
 
@@ -6,14 +6,23 @@ import type { NodeId } from '../../consensus/types.js';
 import { memberStandings, outages } from '../../guest/verdict.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
-import { mailTags, memberFaults, relayProtocol } from '../../wire/engine-mail.js';
+import { guestUsageSchema } from '../../lib/guest-usage.js';
+import type { GuestUsage } from '../../lib/guest-usage.js';
+import { mailTags, memberFaults, relayProtocol, usageProtocol } from '../../wire/engine-mail.js';
 
 export interface RelayPorts {
   /** null: this replica does not lead. */
   own(): Verdict<string> | null;
+  usage(): GuestUsage | null;
   primary(): NodeId | null;
   speaks(peer: NodeId): number;
   send(peer: NodeId, bytes: Uint8Array): void;
+}
+
+export interface Relayed {
+  /** null: no primary has answered. */
+  readonly verdict: Verdict<string> | null;
+  readonly usage?: GuestUsage;
 }
 
 const reasonCodes = ['CPU_MISMATCH', 'PEER_LINK_DOWN', 'LOG_LAGGING', ...memberFaults] as const;
@@ -44,6 +53,7 @@ const mailSchema = z.object({
   id: z.int(),
   knows: z.array(z.string()).optional(),
   verdict: verdictSchema.nullable().optional(),
+  usage: guestUsageSchema.optional(),
 });
 type Mail = z.infer<typeof mailSchema>;
 
@@ -72,26 +82,26 @@ function toldTo({ knows }: Mail, verdict: Verdict<string> | null): Verdict<strin
 
 export class VerdictRelay {
   private readonly ports: RelayPorts;
-  private readonly waiting = new Map<number, (verdict: Verdict<string> | null) => void>();
+  private readonly waiting = new Map<number, (answer: Relayed) => void>();
   private lastId = 0;
 
   constructor(ports: RelayPorts) {
     this.ports = ports;
   }
 
-  /** null: no primary has answered. Nothing is cached, so an answer is never older than its question. */
-  ask(): Promise<Verdict<string> | null> {
+  /** Nothing is cached, so a verdict is never older than its question. */
+  ask(): Promise<Relayed> {
     const [own, primary] = [this.ports.own(), this.ports.primary()];
     if (own !== null || primary === null || this.ports.speaks(primary) < relayProtocol)
-      return Promise.resolve(own);
+      return Promise.resolve(relayed(own, this.ports.usage()));
     const id = ++this.lastId;
     return new Promise((resolve) => {
-      const end = (verdict: Verdict<string> | null): void => {
+      const end = (answer: Relayed): void => {
         clearTimeout(timer);
         this.waiting.delete(id);
-        resolve(verdict);
+        resolve(answer);
       };
-      const timer = setTimeout(end, bounds.verdictRelayMs, null);
+      const timer = setTimeout(end, bounds.verdictRelayMs, { verdict: null });
       this.waiting.set(id, end);
       this.send(primary, { id, knows: [...reasonCodes, ...outages] });
     });
@@ -100,16 +110,21 @@ export class VerdictRelay {
   onMail(from: NodeId, bytes: Uint8Array): void {
     const mail = decode(bytes);
     if (mail === null) return;
-    if (mail.verdict === undefined) this.send(from, { id: mail.id, verdict: toldTo(mail, this.ports.own()) });
-    else if (from === this.ports.primary()) this.waiting.get(mail.id)?.(mail.verdict);
+    const { ports } = this;
+    if (mail.verdict === undefined) {
+      const usage = ports.speaks(from) >= usageProtocol ? ports.usage() : null;
+      this.send(from, { id: mail.id, ...relayed(toldTo(mail, ports.own()), usage) });
+    } else if (from === ports.primary())
+      this.waiting.get(mail.id)?.(relayed(mail.verdict, mail.usage ?? null));
   }
 
-  private send(
-    peer: NodeId,
-    mail: Omit<Mail, 'verdict'> & { readonly verdict?: Verdict<string> | null },
-  ): void {
+  private send(peer: NodeId, mail: Pick<Mail, 'id' | 'knows'> & Partial<Relayed>): void {
     this.ports.send(peer, Uint8Array.of(mailTags.verdict, ...pack(mail)));
   }
+}
+
+function relayed(verdict: Relayed['verdict'], usage: GuestUsage | null): Relayed {
+  return { verdict, ...(usage && { usage }) };
 }
 
 function decode(bytes: Uint8Array): Mail | null {

@@ -47,7 +47,16 @@ export interface NodeGuest {
   /** What a disk that grows is told to, and what has the console. */
   readonly qemu?: Pick<
     QemuGuest,
-    'agent' | 'canGrow' | 'console' | 'allowMigration' | 'disks' | 'execute' | 'leaveToNextDaemon' | 'close'
+    | 'agent'
+    | 'isHeld'
+    | 'pid'
+    | 'canGrow'
+    | 'console'
+    | 'allowMigration'
+    | 'disks'
+    | 'execute'
+    | 'leaveToNextDaemon'
+    | 'close'
   >;
   /** Absent: the vCPU is the same on every host. */
   readonly cpu?: CpuSource;

@@ -1,0 +1,96 @@
+/** Parses what arrives from the guest agent. The guest decides what that is, so nothing here trusts it. */
+import { isIP } from 'node:net';
+
+import { z } from 'zod';
+
+import { bounds } from '../../lib/bounds.js';
+import type { GuestAddress } from '../../lib/guest-usage.js';
+
+const replySchema = z.object({
+  id: z.int().optional(),
+  return: z.unknown().optional(),
+  error: z.object({ desc: z.string() }).optional(),
+});
+
+export interface Reply extends z.infer<typeof replySchema> {
+  /** As it arrived. Parsing would round its 64-bit integers. */
+  readonly text: string;
+}
+
+/** Kept of a line that is too long. The agent puts the id at the end. */
+const tailChars = 64;
+
+export class ReplyReader {
+  private unfinished = '';
+  private isTooLong = false;
+
+  /** Returns the replies that this chunk completes. One that is too long becomes an error. */
+  take(chunk: Buffer): Reply[] {
+    const pieces = chunk.toString('latin1').split('\n');
+    const rest = pieces.pop()!;
+    const replies = pieces.flatMap((piece) => {
+      this.append(piece);
+      const reply = this.isTooLong ? tooLong(this.unfinished) : parseReply(this.unfinished);
+      this.unfinished = '';
+      this.isTooLong = false;
+      return reply ?? [];
+    });
+    this.append(rest);
+    return replies;
+  }
+
+  private append(piece: string): void {
+    this.unfinished += piece;
+    this.isTooLong ||= this.unfinished.length > bounds.agentReplyMaxBytes;
+    if (this.isTooLong) this.unfinished = this.unfinished.slice(-tailChars);
+  }
+}
+
+function parseReply(line: string): Reply | null {
+  if (!line.includes('{')) return null;
+  const text = Buffer.from(line.slice(line.indexOf('{')), 'latin1').toString('utf8');
+  try {
+    const reply = replySchema.parse(JSON.parse(text));
+    return reply.return === undefined && reply.error === undefined ? null : { ...reply, text };
+  } catch {
+    return null;
+  }
+}
+
+function tooLong(tail: string): Reply | null {
+  const id = /"id": ?(\d+)\}\s*$/.exec(tail)?.[1];
+  const desc = `the request has run, but its reply is longer than ${bounds.agentReplyMaxBytes} bytes`;
+  return id === undefined ? null : { id: Number(id), error: { desc }, text: '' };
+}
+
+/** The reply as the agent gives it to a request without an id. */
+export function textWithoutId({ id, text }: Reply): string {
+  return text.trim().replace(new RegExp(`, ?"id": ?${id}(?=\\}$)|(?<=^\\{)"id": ?${id}, ?`), '');
+}
+
+const interfacesSchema = z.array(
+  z.object({
+    name: z.string(),
+    'ip-addresses': z
+      .array(z.object({ 'ip-address': z.string(), prefix: z.int().min(0).max(128) }))
+      .optional(),
+  }),
+);
+
+const loopbackOrLinkLocal = /^(127\.|::1$|fe80:)/i;
+
+/** From the result of `guest-network-get-interfaces`; null: it is malformed. */
+export function addressesIn(result: unknown): GuestAddress[] | null {
+  const { data: interfaces } = interfacesSchema.safeParse(result);
+  if (interfaces === undefined) return null;
+  const found = new Map<string, GuestAddress>();
+  for (const { name, 'ip-addresses': addresses = [] } of interfaces) {
+    const shown = name.slice(0, bounds.agentInterfaceMaxChars).replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, '?');
+    for (const { 'ip-address': scoped, prefix } of addresses) {
+      const [address = ''] = scoped.split('%');
+      if (isIP(address) === 0 || loopbackOrLinkLocal.test(address)) continue;
+      found.set(address, { interface: shown, address, prefix });
+    }
+  }
+  return [...found.values()].slice(0, bounds.agentAddressesMax);
+}
