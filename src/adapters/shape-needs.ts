@@ -39,7 +39,7 @@ function memoryObjection({ sharedDirectory, memoryMiB, moreMemoryMiB }: ShapeNee
 }
 
 /** The initial sync overwrites a new disk, so it must hold nothing. */
-function diskObjection(place: DiskPlace): string | null {
+export function diskObjection(place: DiskPlace): string | null {
   const { path, beside, bytes } = place;
   try {
     if (!existsSync(path)) {

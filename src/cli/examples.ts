@@ -25,6 +25,11 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   set: ['falcon set shop --memory 8G --cpus 4'],
   'disk add': ['falcon disk add shop --size 100G'],
   'disk resize': ['falcon disk resize shop --disk disk0 --size 40G'],
+  'disk move': [
+    'falcon disk move shop --storage /srv/ssd',
+    'falcon disk move shop --disk disk1 --path h1=/dev/vg/data',
+  ],
+  'disk remove': ['falcon disk remove shop --disk disk1'],
   reload: ['falcon reload shop'],
   backup: ['falcon backup shop --repository /srv/backups/shop'],
   'points list': ['falcon points list /srv/backups/shop'],

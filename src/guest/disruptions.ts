@@ -48,6 +48,8 @@ export type PowerReason =
 /** Why a member's disks may no longer boot the VM. */
 export type RevokeReason =
   | { readonly cause: 'images-changed'; readonly change: string }
+  /** An operator has given the member other disks, while the VM runs on another member. */
+  | { readonly cause: 'moved' }
   /** Other members have recorded later progress of this member than it has itself. */
   | { readonly cause: 'rolled-back' }
   /** The primary's disks are being written over them, or that was interrupted. */
@@ -165,6 +167,8 @@ function judgeRevocation(reason: RevokeReason): Judgement {
   switch (reason.cause) {
     case 'images-changed':
       return [true, `an image is ${reason.change}`];
+    case 'moved':
+      return [true, 'an operator ran falcon disk move'];
     case 'rolled-back':
       return [true, "the cluster has recorded a later state of this member's storage"];
     case 'resync':

@@ -25,7 +25,7 @@ import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Finding } from '../lib/finding.js';
-import type { Build, DaemonFate, NotedDisks } from './host.js';
+import type { Build, DaemonFate, MoveTrial, NotedDisks } from './host.js';
 import type { Leftovers } from './leftovers.js';
 import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
@@ -68,6 +68,10 @@ const done = returns<unknown>('nothing');
 const config = z.unknown().describe('A falcon.json.');
 const ofExamined = ofReplica.extend({
   planned: z.unknown().optional().describe('A falcon.json to go by, which the host need not have yet.'),
+});
+const ofPlacement = ofReplica.extend({
+  storage: file.optional().describe('Its new `nodes[].storage`.'),
+  disks: z.array(file).readonly().describe('Its new `nodes[].disks`.'),
 });
 const token = z
   .object({ manager: z.string(), view: z.int(), op: z.int() })
@@ -160,6 +164,20 @@ export const hostRequests = {
       shape: shapeSchema.nullable().describe('The new shape; `null` checks nothing of it.'),
     }),
     result: returns<ShapeOrder | null>('the last change of the shape that the replica has stored'),
+    refusal,
+  },
+  'rehearse-disk-move': {
+    description: "Check another place for the replica's disks, and change nothing.",
+    params: ofPlacement,
+    result: returns<MoveTrial>(
+      '`{disks, findings}`: the paths that would change, and the results of a trial start',
+    ),
+    refusal,
+  },
+  'switch-disks': {
+    description: 'Give the stopped replica empty disks in another place. Its former images stay.',
+    params: ofPlacement,
+    result: done,
     refusal,
   },
   'rdma-probe': {

@@ -5,6 +5,7 @@ import type { CallOptions } from '../api/admin/client.js';
 import type { ClusterConfig } from '../api/config/config.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
@@ -30,6 +31,19 @@ export interface NotedDisks {
   readonly servedView: number;
   readonly count: number;
   readonly server: number;
+}
+
+export interface MovedDisk {
+  readonly name: string;
+  readonly from: string;
+  readonly to: string;
+}
+
+export interface MoveTrial {
+  /** Empty: the disks are in that place already. */
+  readonly disks: readonly MovedDisk[];
+  /** Of a trial start with the new place. */
+  readonly findings: readonly Finding[];
 }
 
 /** A build of Falcon. */
@@ -85,6 +99,10 @@ export interface Host {
    * the node has stored. Errors: CHANGE_REFUSED.
    */
   checkShape(shape: Shape | null): Promise<ShapeOrder | null>;
+  /** Tries a start with the disks in that place. Errors: CHANGE_REFUSED, USAGE, NOT_PRIVATE; METHOD_UNKNOWN from an older release. */
+  rehearseDiskMove(to: DiskPlacement): Promise<MoveTrial>;
+  /** Gives the stopped replica empty disks in that place. Errors: as for `rehearseDiskMove`, DISK_FAILED. */
+  switchDisks(to: DiskPlacement): Promise<void>;
   /** The same host, as it would be with `config`. An older release goes by the one that it has stored. */
   planning(config: ClusterConfig): ExaminedHost;
   facts(): Promise<HostFacts>;

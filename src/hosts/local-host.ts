@@ -37,6 +37,7 @@ import type { EndReason, Say } from '../api/host/lifecycle.js';
 import { requestConsole } from '../api/admin/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import { secretState, takeSecretStep } from '../api/directory/secret.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import { needsOf, storedOrder } from '../api/directory/shape-needs.js';
@@ -51,7 +52,8 @@ import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
-import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
+import { DiskMove } from './disk-move.js';
+import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks } from './host.js';
 import { noNeeds } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
@@ -217,6 +219,20 @@ export class LocalHost implements Host {
     if (shape !== null && (await this.fate()).running) await this.ask('reshape', { step: 'check', shape });
     else if (shape !== null) requireNeeds(node.name, needsOf(place, node.name, shape, false));
     return storedOrder(place, node.name);
+  }
+
+  async rehearseDiskMove(to: DiskPlacement): Promise<MoveTrial> {
+    return new DiskMove(this.place, this.node.name, to).rehearse(await this.runningConfig());
+  }
+
+  async switchDisks(to: DiskPlacement): Promise<void> {
+    const { running, orphan = false } = await this.fate();
+    if (running || orphan) throw new FalconError('CHANGE_REFUSED', `${this.node.name} still uses its disks`);
+    new DiskMove(
+      { directory: this.place.directory, config: await this.config() },
+      this.node.name,
+      to,
+    ).switchOver();
   }
 
   planning(config: ClusterConfig): ExaminedHost {

@@ -12,7 +12,7 @@ import {
 } from '../api/directory/cluster.js';
 import { newlyIgnored } from '../api/config/ignored-settings.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import type { NodeConfig } from '../api/config/config.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { FalconError } from '../lib/errors.js';
@@ -95,6 +95,14 @@ function ownPart({ config }: ClusterPlace, node: NodeConfig): ClusterPlace | nul
 /** Whether the replicas live on machines of their own. */
 export function hasMachines({ config }: ClusterPlace): boolean {
   return config.nodes.some(({ ssh }) => ssh !== null);
+}
+
+/** `config`, in the directory that the replicas have on their hosts. */
+export function onReplicas(cluster: OpenCluster, config: ClusterConfig): ClusterPlace {
+  return {
+    directory: hasMachines(cluster) ? join(hostedClusters, config.cluster) : cluster.directory,
+    config,
+  };
 }
 
 export async function statusOf(

@@ -7,6 +7,7 @@ import type { ClusterConfig } from '../api/config/config.js';
 import { requestConsole } from '../api/admin/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import { hexOf } from '../api/directory/secret.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
@@ -19,7 +20,7 @@ import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import { noNeeds } from './host.js';
-import type { Build, DaemonFate, ExaminedHost, Host, NotedDisks } from './host.js';
+import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
@@ -103,6 +104,14 @@ export class RemoteHost implements Host {
       if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
       throw new FalconError('CHANGE_REFUSED', `${this.replica.node} has an older release`, { cause: error });
     }
+  }
+
+  rehearseDiskMove(to: DiskPlacement): Promise<MoveTrial> {
+    return this.request('rehearse-disk-move', { ...this.replica, ...to }, 2 * bounds.hostFactsMs);
+  }
+
+  async switchDisks(to: DiskPlacement): Promise<void> {
+    await this.request('switch-disks', { ...this.replica, ...to }, bounds.hostFactsMs);
   }
 
   planning(config: ClusterConfig): ExaminedHost {

@@ -63,6 +63,8 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   disks: (params) => hostIn(params).disks(),
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),
+  'rehearse-disk-move': (params) => hostIn(params).rehearseDiskMove(params),
+  'switch-disks': (params) => hostIn(params).switchDisks(params),
   'rdma-probe': (params) => examinedIn(params).probeRdma(params),
   'port-probe': (params) => examinedIn(params).probePort(params),
   secrets: (params) => hostIn(params).secrets(),

@@ -121,6 +121,8 @@ export function restrictHandlers(handlers: Handlers): Handlers {
         throw new FalconError('HOST_RESTRICTED', "that is no member's port");
       return handlers['port-probe'](params);
     },
+    'rehearse-disk-move': refuseDiskMove,
+    'switch-disks': refuseDiskMove,
     'change-secret': () => {
       throw new FalconError('HOST_RESTRICTED', 'use your own key to change the secret');
     },
@@ -136,6 +138,10 @@ export function restrictHandlers(handlers: Handlers): Handlers {
       return handlers['cpu-offer'](params);
     },
   };
+}
+
+function refuseDiskMove(): never {
+  throw new FalconError('HOST_RESTRICTED', 'use your own key for falcon disk move');
 }
 
 /** A trial runs the QEMU that the configuration names, so it has the limits of one that is stored. null: none is planned. */

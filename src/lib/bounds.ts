@@ -204,6 +204,8 @@ export const defaultBounds = {
   /** The description of a VM's devices in the cluster record. A hello holds two. */
   shapeMaxBytes: 4 * 1024,
   guestCdromsMax: 4,
+  /** Names of removed disks that are kept from being used again. They count towards `shapeMaxBytes`. */
+  removedDisksMax: 32,
   /** ATA and virtio-blk have room for no more. */
   diskSerialMaxChars: 20,
   /** A replaced image that begins with so many zeros is blank. */

@@ -109,3 +109,11 @@ export function numberOf(address: string): number {
 function usage(rule: string, text: string, hint = ''): FalconError {
   return new FalconError('USAGE', `${rule}, not ${JSON.stringify(text.slice(0, 60))}${hint}`);
 }
+
+/** Of `--path`. Errors: USAGE. */
+export function parseNodePath(text: string): [node: string, path: string] {
+  const [, node, path] = /^([^=]+)=(\/.*)$/s.exec(text) ?? [];
+  if (node === undefined || path === undefined)
+    throw new FalconError('USAGE', `--path must be like h1=/dev/vg/data, not ${JSON.stringify(text)}`);
+  return [node, path];
+}

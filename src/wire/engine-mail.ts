@@ -42,6 +42,9 @@ export const usageProtocol = 14;
 /** From this protocol on, the cluster record has a backup schedule. */
 export const scheduleProtocol = 12;
 
+/** From this protocol on, a change of the VM's shape can remove a disk, and a member's disks can move. */
+export const diskChangeProtocol = 14;
+
 /** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
 export const largeGuestProtocol = 12;
 

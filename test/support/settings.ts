@@ -67,6 +67,7 @@ const samples: readonly (readonly [path: RegExp, ...values: unknown[]])[] = [
   [/\.cpuModel$/, 'Haswell'],
   [/\.(learner|origin)$/, 'h2'],
   [/\.ids$/, { h1: 1, h2: 0, h3: 2 }],
+  [/\.removedDisks$/, ['disk9']],
   [/\.links$/, ['eth9']],
   [/\.bridges$|^uplinks$/, ['br8', 'br9']],
   [/\.bootOrder$/, ['cdrom0', 'disk0']],

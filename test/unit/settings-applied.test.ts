@@ -60,6 +60,7 @@ const readElsewhere: Readonly<Record<string, string>> = {
   'membership.former[0].netns': 'src/operations/lifecycle/retire.ts',
   'membership.former[0].ssh': 'src/operations/lifecycle/retire.ts',
   'vm.name': 'src/hosts/selftest/agent.ts',
+  'vm.removedDisks': 'src/operations/hardware/shape-edits.ts',
   'vm.prefix': 'src/daemon/setup/terms.ts',
   'vm.moreCards[0].prefix': 'cluster/hosts/net',
   'vm.readyTimeoutMs': 'src/operations/lifecycle/waiting.ts',

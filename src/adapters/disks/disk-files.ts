@@ -81,6 +81,16 @@ export function notedDiskNames(directory: string): readonly string[] {
   return readNote(directory)?.names ?? [];
 }
 
+/**
+ * For a stopped replica that gets other disks. A fingerprint need not tell a new block device from the old one, so the
+ * note must. Errors: CONFIG_UNREADABLE, those of the file system.
+ */
+export function revokeForMove(directory: string, record: RecordDisruption): void {
+  const note = readNote(directory);
+  if (note !== null && decideDisruption({ act: 'revoke-disks', reason: { cause: 'moved' } }, record))
+    replaceSector(join(directory, noteName), JSON.stringify({ ...note, content: 'empty' }));
+}
+
 /** The writes of a running replica. The simulator gives its own, which take simulated time. */
 export interface NoteWrites extends RecordWrites {
   replaceSector(path: string, line: string): Promise<void>;

@@ -30,7 +30,12 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^nodes\[\d+\]\.(incarnation|netns)$/, 'command', 'falcon member replace moves a member'],
   [/^nodes\[\d+\]\.(address|port)$/, 'restart', atStart],
   [/^nodes\[\d+\]\.fallbacks$/, 'live', 'the replicas take it while they run'],
-  [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger, and falcon disk add adds one'],
+  [/^vm\.disks$/, 'command', 'falcon disk resize, add and remove change the disks'],
+  [
+    /^nodes\[\d+\]\.storage$/,
+    'together',
+    'falcon disk move moves the disks of a running VM; this edit does not',
+  ],
   [/^(vmName|nodes\[\d+\]\.ssh)$/, 'now', ''],
   [/^vm\.(port|name)$/, 'now', ''],
   [/^nodes\[\d+\]\.(rdma|disks|bridges|priority|fallbackMbit)$/, 'restart', atStart],
@@ -58,16 +63,18 @@ const whole =
 /** In the order of the file. */
 export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
   return pathsThatDiffer(comparable(before), comparable(after), '').map((path) => {
-    if (path === 'vm.disks' && onlyAddsDisks(before, after))
+    if (path === 'vm.disks' && keepsDisks(before, after))
       return { path, reach: 'together', remark: together };
     const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
     return { path, reach, remark };
   });
 }
 
-function onlyAddsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConfig): boolean {
+/** Whether `after` begins with the disks of `before`, apart from those that `falcon disk remove` has removed. */
+function keepsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConfig): boolean {
   if (before.kind !== 'qemu' || after.kind !== 'qemu') return false;
-  return JSON.stringify(after.disks.slice(0, before.disks.length)) === JSON.stringify(before.disks);
+  const kept = before.disks.filter(({ name }) => after.removedDisks?.includes(name) !== true);
+  return JSON.stringify(after.disks.slice(0, kept.length)) === JSON.stringify(kept);
 }
 
 /** Each host lists the former members that it has known. */

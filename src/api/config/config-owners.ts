@@ -122,6 +122,7 @@ export const vmFields: Readonly<Record<string, readonly string[]>> = {
     'append',
     'memoryMiB',
     'cpus',
+    'removedDisks',
     'accelerator',
     'cpuModel',
     'mac',

@@ -240,6 +240,8 @@ function checkDisks({ vm, nodes, firstBoot }: ClusterConfig): void {
   if (vm.kind === 'qemu' && vm.firmware !== 'kernel' && disks.length === 0)
     invalid('vm.disks', 'must have the disk that the VM boots from');
   unique(disks, 'vm.disks', 'name', ({ name }) => name);
+  const reused = disks.findIndex(({ name }) => vm.kind === 'qemu' && vm.removedDisks?.includes(name));
+  if (reused >= 0) invalid(`vm.disks[${reused}].name`, 'is that of a removed disk', disks[reused]!.name);
   for (const [i, node] of nodes.entries()) {
     if (node.disks.length > 0 && node.disks.length !== disks.length)
       invalid(`nodes[${i}].disks`, `must name all ${disks.length} disks of the VM, or none`, node.disks);

@@ -128,6 +128,13 @@ const qemuVmSchema = z.strictObject({
   disks: list(diskSchema, { min: 0, max: bounds.guestDisksMax })
     .default([])
     .describe("The VM's [disks](../concepts/disks.md). Every host has a replica of each."),
+  removedDisks: z
+    .array(lowerCaseName)
+    .max(bounds.removedDisksMax)
+    .optional()
+    .describe(
+      'The names of the disks that `falcon disk remove` has removed. No other disk may have one, since their images are kept.',
+    ),
   accelerator: z
     .enum(accelerators)
     .default('tcg')

@@ -24,7 +24,9 @@ export function needsOf(place: ClusterPlace, name: string, shape: Shape, running
     sharedDirectory: shmDirectory(config.cluster),
     memoryMiB: guests * after.memoryMiB,
     moreMemoryMiB: guests * (after.memoryMiB - held),
-    disks: diskPlaces({ ...place, config }, node).slice(before.disks.length),
+    disks: diskPlaces({ ...place, config }, node).filter(
+      (place) => !before.disks.some((disk) => disk.name === place.name),
+    ),
     bridges: added.flatMap(({ bridge }) => bridge ?? []),
     taps: added.flatMap(({ tap, bridge }) => (bridge === undefined && node.netns === null ? tap : [])),
   };

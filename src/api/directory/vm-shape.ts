@@ -5,7 +5,7 @@ import { z } from 'zod';
 
 import type { Shape, ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
-import type { DomainMachine } from '../../lib/domain.js';
+import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { slotsOf } from '../../lib/hardware.js';
 import type { Hardware } from '../../lib/hardware.js';
@@ -20,7 +20,10 @@ export type { Shape, ShapeOrder };
 
 type NodeDevices = Pick<NodeConfig, 'disks' | 'bridges'>;
 
-export interface ShapeSpec extends Pick<QemuVmConfig, 'memoryMiB' | 'cpus' | 'disks' | 'moreCards'> {
+export interface ShapeSpec extends Pick<
+  QemuVmConfig,
+  'memoryMiB' | 'cpus' | 'disks' | 'removedDisks' | 'moreCards'
+> {
   readonly hardware: Pick<Hardware, 'slots' | 'nicModels'> | null;
   readonly added?: DomainMachine['added'];
   /** By name, the nodes that have paths or bridges of their own. */
@@ -52,10 +55,10 @@ export function qemuVmOf({ vm, cluster }: ClusterConfig): QemuVmConfig {
 
 /** Disk sizes are no part of the id: they grow while the VM runs. Errors: CHANGE_REFUSED. */
 export function shapeOf(config: ClusterConfig): Shape {
-  const { memoryMiB, cpus, disks, moreCards, hardware, domain } = qemuVmOf(config);
+  const { memoryMiB, cpus, disks, removedDisks, moreCards, hardware, domain } = qemuVmOf(config);
   const own = config.nodes.filter((node) => node.disks.length + node.bridges.length > 0);
   const spec: ShapeSpec = {
-    ...{ memoryMiB, cpus, disks, moreCards, added: domain?.added },
+    ...{ memoryMiB, cpus, disks, removedDisks, moreCards, added: domain?.added },
     hardware: hardware === undefined ? null : { slots: hardware.slots, nicModels: hardware.nicModels },
     nodes: Object.fromEntries(own.map((node) => [node.name, { disks: node.disks, bridges: node.bridges }])),
   };
@@ -80,6 +83,7 @@ export function withShape(place: ClusterPlace, shape: Shape): ClusterConfig {
     memoryMiB: spec.memoryMiB,
     cpus: spec.cpus,
     disks: spec.disks.map((disk) => vm.disks.find(({ name }) => name === disk.name) ?? disk),
+    removedDisks: spec.removedDisks,
     moreCards: spec.moreCards.map((card) => ({
       ...card,
       tap: vm.moreCards.find(({ mac }) => mac === card.mac)?.tap ?? card.tap,
@@ -92,7 +96,39 @@ export function withShape(place: ClusterPlace, shape: Shape): ClusterConfig {
     disks: diskPathsOf(place, node, spec),
     bridges: bridgesOf(vm, node, spec),
   }));
-  return parseConfig({ ...config, vm: next, nodes });
+  return parseConfig({ ...config, vm: withoutDrives(next, droppedDisks(vm, spec)), nodes });
+}
+
+/** Without the boot order's entries and the domain's devices for these disks. */
+export function withoutDrives<
+  Vm extends { readonly hardware?: Partial<Hardware> | undefined } & Pick<QemuVmConfig, 'domain'>,
+>(vm: Vm, names: readonly string[]): Vm {
+  if (names.length === 0) return vm;
+  const { hardware, domain } = vm;
+  const stays = ({ drive }: Settings): boolean => !names.some((name) => name === drive);
+  return {
+    ...vm,
+    hardware: hardware && {
+      ...hardware,
+      bootOrder: hardware.bootOrder?.filter((name) => !names.includes(name)),
+    },
+    domain: domain && {
+      ...domain,
+      devices: domain.devices.filter(stays),
+      added: domain.added?.filter(stays),
+    },
+  };
+}
+
+function droppedDisks(before: QemuVmConfig, after: ShapeSpec): string[] {
+  return before.disks
+    .map(({ name }) => name)
+    .filter((name) => !after.disks.some((disk) => disk.name === name));
+}
+
+export function addedDisks(before: QemuVmConfig, shape: Shape): QemuVmConfig['disks'] {
+  const { disks } = JSON.parse(shape.spec) as ShapeSpec;
+  return disks.filter(({ name }) => !before.disks.some((disk) => disk.name === name));
 }
 
 /** A node names all of its disks or none. */
@@ -120,7 +156,6 @@ function bridgesOf(vm: QemuVmConfig, node: NodeConfig, spec: ShapeSpec): (string
 
 export function describeChanges(before: QemuVmConfig, shape: Shape): string[] {
   const after = JSON.parse(shape.spec) as ShapeSpec;
-  const disks = after.disks.filter(({ name }) => !before.disks.some((disk) => disk.name === name));
   const nicsBeyond = (one: ShapeSpec | QemuVmConfig, other: ShapeSpec | QemuVmConfig): string[] =>
     one.moreCards.map(({ mac }) => mac).filter((mac) => !other.moreCards.some((card) => card.mac === mac));
   return [
@@ -128,7 +163,8 @@ export function describeChanges(before: QemuVmConfig, shape: Shape): string[] {
       ? []
       : [`memory ${before.memoryMiB} MiB -> ${after.memoryMiB} MiB`]),
     ...(after.cpus === before.cpus ? [] : [`vCPUs ${before.cpus} -> ${after.cpus}`]),
-    ...disks.map(({ name, sizeMiB }) => `add disk ${name} (${sizeMiB} MiB)`),
+    ...droppedDisks(before, after).map((name) => `remove disk ${name}`),
+    ...addedDisks(before, shape).map(({ name, sizeMiB }) => `add disk ${name} (${sizeMiB} MiB)`),
     ...nicsBeyond(before, after).map((mac) => `remove NIC ${mac}`),
     ...nicsBeyond(after, before).map((mac) => `add NIC ${mac}`),
   ];

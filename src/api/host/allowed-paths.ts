@@ -91,10 +91,15 @@ export function requireAllowedChange(
 function newPaths(place: ClusterPlace, before: ClusterConfig | null): Named[] {
   const kept = before === null ? [] : pathsOf(before);
   return pathsOf(place.config).filter((named) => {
-    const same = (one: Named): boolean => one.field === named.field && one.path === named.path;
+    const same = (one: Named): boolean => listOf(one) === listOf(named) && one.path === named.path;
     const isKept = kept.some(same) && useOf(place.config, named) === useOf(before, named);
     return !isKept && !isOwn(place, named);
   });
+}
+
+/** The field, without the index of a disk, which changes when an earlier disk is removed. */
+function listOf({ field }: Named): string {
+  return field.replace(/^(nodes\[\d+\]\.disks)\[\d+\]$/, '$1');
 }
 
 /** Every absolute path, so that a field that is added later is limited too. */

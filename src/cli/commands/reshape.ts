@@ -1,7 +1,14 @@
 import { diskBuses } from '../../lib/disks.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { nicModels } from '../../lib/hardware.js';
-import { parseAddress, parseCount, parseMac, parseMemory, parseSize } from '../../lib/typed-values.js';
+import {
+  parseAddress,
+  parseCount,
+  parseMac,
+  parseMemory,
+  parseNodePath,
+  parseSize,
+} from '../../lib/typed-values.js';
 import { reshapeVm } from '../../operations/hardware/reshape.js';
 import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
 import type { ShapeEdit } from '../../operations/hardware/shape-edits.js';
@@ -59,7 +66,7 @@ export const diskAdd: Command = {
       sizeMiB: parseSize(options.needed('size'), '--size'),
       name: options.value('name'),
       bus: options.value('bus'),
-      paths: new Map(options.all('path').map(parsePath)),
+      paths: new Map(options.all('path').map(parseNodePath)),
     }),
   ),
 };
@@ -98,11 +105,3 @@ export const nicRemove: Command = {
   options: { mac: { type: 'string', value: 'MAC', help: 'which one' } },
   run: running((options) => removeNic(parseMac(options.needed('mac'), '--mac'))),
 };
-
-/** Errors: USAGE. */
-function parsePath(text: string): [node: string, path: string] {
-  const [, node, path] = /^([^=]+)=(\/.*)$/s.exec(text) ?? [];
-  if (node === undefined || path === undefined)
-    throw new FalconError('USAGE', `--path must be like h1=/dev/vg/data, not ${JSON.stringify(text)}`);
-  return [node, path];
-}

@@ -22,9 +22,10 @@ export async function reshape(
   const next = withShape(place, shape);
   // The request comes from this host's root, or through the restricted key, which needs a list.
   requireAllowedChange(place, next, () => true);
-  const keepsDisks = qemuVmOf(place.config).disks.every(
-    (disk, i) => qemuVmOf(next).disks[i]?.name === disk.name,
-  );
+  const { disks, removedDisks = [] } = qemuVmOf(next);
+  const keepsDisks = qemuVmOf(place.config)
+    .disks.filter(({ name }) => !removedDisks.includes(name))
+    .every(({ name }, i) => disks[i]?.name === name);
   if (!keepsDisks || shapeOf(next).id !== shape.id)
     throw new FalconError('CHANGE_REFUSED', `it does not fit the devices that ${node} has`);
   // Here, because the unit's sandbox decides which paths the replica can open.

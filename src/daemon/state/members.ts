@@ -4,6 +4,7 @@ import type { Cluster } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import type { FormerNode } from '../../api/config/membership-config.js';
 import { idOf, membershipOf, nodesById, withMembership } from '../../api/config/membership.js';
+import { placementOfDisks } from '../../api/directory/disk-placement.js';
 import type { SharedMembership } from '../../engine/members/shared-membership.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
@@ -85,16 +86,23 @@ export class Members {
     this.ports.bootstrap()?.setMembers(this.places);
   }
 
-  /** Takes the members' addresses from `config`. Its own preferred one changes with a restart. Errors: START_FAILED. */
-  async readdress({ nodes }: ClusterConfig): Promise<void> {
+  /**
+   * Takes the members' addresses and the places of their disks from `config`. Its own preferred address and its own disks
+   * change with a restart. Errors: START_FAILED.
+   */
+  async readdress({ nodes, vm }: ClusterConfig): Promise<void> {
+    const namesOf = (one: ClusterConfig['vm']): string =>
+      one.kind === 'qemu' ? one.disks.map(({ name }) => name).join() : '';
+    const hasSameDisks = namesOf(vm) === namesOf(this.ports.running.current.vm);
     const moved = (node: NodeConfig): NodeConfig => {
       const there = nodes.find(
         ({ name, incarnation }) => name === node.name && incarnation === node.incarnation,
       );
       if (there === undefined) return node;
-      const { address, port } = node.name === this.self.name ? node : there;
+      const source = node.name === this.self.name ? node : there;
+      const { address, port } = source;
       const fallbacks = there.fallbacks?.filter((one) => one !== address);
-      return { ...node, address, port, fallbacks };
+      return { ...node, address, port, fallbacks, ...(hasSameDisks && placementOfDisks(source)) };
     };
     const own = this.ports.running.current.nodes.find(({ name }) => name === this.self.name);
     await this.ports.bootstrap()?.listenOn((own && moved(own).fallbacks) ?? []);

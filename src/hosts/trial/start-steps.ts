@@ -29,6 +29,8 @@ export interface Start {
   readonly running: ClusterConfig | null;
   /** The directory is still to be delivered, with its media and its kernel. */
   readonly isNew: boolean;
+  /** The disks are still to be created in a new place, so missing ones are not lost. */
+  readonly movesDisks?: true;
 }
 
 /** Returns what it has found in order; null: it does not apply. Throws what the real start would. */
@@ -70,7 +72,7 @@ function guestOf({ config: { vm }, node }: Start): QemuVmConfig | null {
 function openDisks(start: Start): string | null {
   const disks = diskPlaces(start, start.node);
   if (disks.length === 0) return null;
-  requireStorage(nodePaths(start.directory, start.node.name).directory, disks);
+  if (start.movesDisks !== true) requireStorage(nodePaths(start.directory, start.node.name).directory, disks);
   const neighbours = start.config.nodes.filter(({ ssh, netns }) => ssh === null && netns !== null);
   const all = neighbours.includes(start.node) ? neighbours.flatMap((one) => diskPlaces(start, one)) : disks;
   for (const disk of disks) {

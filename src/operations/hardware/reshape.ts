@@ -1,6 +1,4 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
-import { join } from 'node:path';
-
 import { addedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
 import { writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
@@ -12,9 +10,8 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import { isLaterOrder, pendingShape } from '../../guest/shape.js';
 import type { Shape, ShapeOrder } from '../../guest/shape.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
+import { hasMachines, onReplicas } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { openWhereItIs } from '../moved.js';
@@ -40,13 +37,6 @@ function edited(place: ClusterPlace, pending: Shape | null, edit: ShapeEdit): Sh
   if (Buffer.byteLength(shape.spec) > bounds.shapeMaxBytes)
     throw new FalconError('CHANGE_REFUSED', 'the paths of the disks are too long to go through the log');
   return shape;
-}
-
-function onReplicas(cluster: OpenCluster, config: ClusterConfig): ClusterPlace {
-  return {
-    directory: hasMachines(cluster) ? join(hostedClusters, config.cluster) : cluster.directory,
-    config,
-  };
 }
 
 async function throughLog(

@@ -50,11 +50,21 @@ export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
     const names = vm.disks.map((disk) => disk.name);
     if (name !== null && names.includes(name))
       throw new FalconError('CHANGE_REFUSED', `the VM has a disk ${name}`);
+    const removed = vm.removedDisks ?? [];
+    if (name !== null && removed.includes(name))
+      throw new FalconError(
+        'CHANGE_REFUSED',
+        `${name} was removed, and its data is kept; choose another name`,
+      );
     for (const node of paths.keys())
       if (!nodeNamed(config, node).vm)
         throw new FalconError('USAGE', `${node} is a witness, and has no disks`);
     const last = vm.disks.findLast((one) => !isTpm(one));
-    const disk = { name: name ?? firstFree('disk', 0, names), sizeMiB, bus: bus ?? last?.bus } as DiskConfig;
+    const disk = {
+      name: name ?? firstFree('disk', 0, [...names, ...removed]),
+      sizeMiB,
+      bus: bus ?? last?.bus,
+    } as DiskConfig;
     const grown = {
       ...{ ...vm, disks: [...vm.disks, disk], hardware: pinnedHardware(vm) },
       ...withAdded(vm, (domain) => newDiskDevices(domain, disk)),

@@ -28,7 +28,7 @@ import { DomainFiles } from './domain-files.js';
 import type { Release } from './handover.js';
 import { summaryOf } from './inspect-guest.js';
 import { newDomain } from './new-domain.js';
-import { reshapeDomain } from './reshaped-domain.js';
+import { originalTargets, reshapeDomain } from './reshaped-domain.js';
 
 export interface Target {
   readonly name: string;
@@ -157,15 +157,12 @@ function required(device: Element | undefined, kind: string): Element {
 /** `before` has the drives in the order in which `falcon protect` has numbered them. */
 function setImages(xml: DomainXml, { vm, images }: Replica, before: SourceVm): void {
   const added = (vm.domain?.added ?? []).map(({ drive }) => drive);
-  for (const [drives, targets] of [
-    [vm.disks, before.disks],
-    [vm.hardware?.cdroms ?? [], before.cdroms],
-  ] as const)
-    for (const [index, { name }] of drives.entries()) {
-      const image = images.get(name);
-      if (image !== undefined && !added.includes(name))
-        xml.setImage(required(xml.drive(targets[index]?.name), 'drive'), image);
-    }
+  const cdroms = (vm.hardware?.cdroms ?? []).map(
+    ({ name }, index) => [name, before.cdroms[index]?.name] as const,
+  );
+  const targets = new Map([...originalTargets(vm, before), ...cdroms]);
+  for (const [name, image] of images)
+    if (!added.includes(name)) xml.setImage(required(xml.drive(targets.get(name)), 'drive'), image);
 }
 
 /** The domain's own kernel is used only on the host that it came from. */

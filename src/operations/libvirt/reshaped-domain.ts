@@ -1,4 +1,4 @@
-/** Applies to a domain's XML what `falcon set`, `disk add`, `nic add`, `nic remove` and `vm.hardware.bootOrder` have done to its VM. */
+/** Applies to a domain's XML what `falcon set`, `disk add` and `remove`, `nic add` and `remove` and `vm.hardware.bootOrder` have done to its VM. */
 import {
   attributeOf,
   childrenOf,
@@ -26,8 +26,10 @@ export function reshapeDomain(
       xml.put(xml.root, [name, { unit: 'MiB' }, String(vm.memoryMiB)]);
   if (vm.cpus !== before.cpus) xml.setCpus(vm.cpus, Number(topologyOf(vm.domain!, vm.cpus)['cores']));
   for (const { mac } of before.nics) if (!cardsOf(vm).some((card) => card.mac === mac)) remove(xml.nic(mac));
+  const targets = originalTargets(vm, before);
+  for (const { name } of before.disks) if (![...targets.values()].includes(name)) remove(xml.drive(name));
   const drives = new Map([
-    ...vm.disks.map(({ name }, index) => [name, xml.drive(before.disks[index]?.name)] as const),
+    ...[...targets].map(([name, target]) => [name, xml.drive(target)] as const),
     ...(vm.hardware?.cdroms ?? []).map(
       ({ name }, index) => [name, xml.drive(before.cdroms[index]?.name)] as const,
     ),
@@ -46,6 +48,12 @@ export function reshapeDomain(
     (vm.hardware?.bootOrder ?? []).flatMap((name) => drives.get(name) ?? []),
   );
   return xml.toString() !== text;
+}
+
+/** By the name of each disk that the VM still has of the protected domain: its target there, like `vda`. */
+export function originalTargets({ domain }: QemuVmConfig, before: SourceVm): Map<string, string> {
+  const targets = before.disks.map(({ name }, index) => [`disk${index}`, name] as const);
+  return new Map(targets.filter(([name]) => domain!.devices.some(({ drive }) => drive === name)));
 }
 
 /** None: the domain's own order stays. */

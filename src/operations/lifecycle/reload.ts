@@ -107,7 +107,8 @@ export async function reloadConfig(
   await tellHosts(cluster, wanted);
   if (reroutes && anyRuns && usesNamespaces(wanted))
     await runHostScript(repositoryRoot, 'addresses', cluster.directory);
-  if (moves || reroutes) await reloadPeers(cluster);
+  const isFollowed = secrets.older.length === 0 && changes.some(({ path }) => followedPath.test(path));
+  if (isFollowed || reroutes) await reloadPeers(cluster);
   if (renews) await renewSecret(cluster);
   if (rotates) await spreadSecret(cluster);
   output.out(`changed: ${paths}`);
@@ -121,12 +122,14 @@ function isRehearsed({ reach }: Change): boolean {
   return reach !== 'now' && reach !== 'log';
 }
 
-const placePath = /^nodes\[(\d+)\]\.(address|port)$/;
+const placePath = /^nodes\[\d+\]\.(address|port)$/;
 
-/** A daemon follows the addresses of the others while it runs. */
+/** A daemon follows these settings of the others while it runs. */
+const followedPath = /^nodes\[(\d+)\]\.(address|port|disks)$/;
+
 function needsRestart({ changes }: Replica, index: number): boolean {
   return changes.some(
-    ({ path, reach }) => reach === 'restart' && Number(placePath.exec(path)?.[1] ?? index) === index,
+    ({ path, reach }) => reach === 'restart' && Number(followedPath.exec(path)?.[1] ?? index) === index,
   );
 }
 

@@ -78,7 +78,7 @@ export async function restartReplicas(
 }
 
 /** Members that are still syncing finish first, so that they can protect the VM while this one is away. Errors: STOP_REFUSED. */
-async function untilOthersAreWhole(
+export async function untilOthersAreWhole(
   cluster: OpenCluster,
   node: string,
   interrupt: Interrupt,
