@@ -36,7 +36,7 @@ const code = uefiCodeFor(variables);
 function define(os: string, ...images: string[]): ReturnType<typeof definitionOf> {
   const disks = images.map(
     (file, at) =>
-      `<disk type='file' device='disk'><source file='${file}'/><target dev='vd${'ab'[at]}' bus='virtio'/></disk>`,
+      `<disk type='file' device='${at === 0 ? 'disk' : 'cdrom'}'><source file='${file}'/><target dev='sd${'ab'[at]}' bus='sata'/></disk>`,
   );
   const nic = "<interface type='bridge'><mac address='52:54:00:00:00:01'/><model type='virtio'/></interface>";
   const stored = `<domain><name>shop</name><memory unit='MiB'>256</memory><vcpu>1</vcpu><os><type>hvm</type>${os}</os><devices>${disks.join('')}${nic}</devices></domain>`;
@@ -54,7 +54,7 @@ function define(os: string, ...images: string[]): ReturnType<typeof definitionOf
 
 const loader = `<loader readonly="yes" type="pflash">${code}</loader>`;
 
-void t.test("the host's firmware is a read-only loader, and never a disk", async (t) => {
+void t.test("the host's firmware is a read-only loader, and never a drive", async (t) => {
   const { xml } = define(loader, '/a', code);
   t.match(xml, loader);
   t.notMatch(xml.replace(loader, ''), code);

@@ -118,7 +118,9 @@ function medium(role: 'uefi-code' | 'definition', digest: string | undefined): B
 export function portableVm(vm: QemuVmConfig): QemuVmConfig {
   const hardware = vm.hardware && { hardware: { ...vm.hardware, uefiVariables: null } };
   const domain = vm.domain && { domain: { ...vm.domain, origin: undefined } };
-  return { ...vm, qemu: null, kernel: null, initrd: null, removedDisks: undefined, ...hardware, ...domain };
+  // Earlier releases refuse this field, and a restored VM has none of those images.
+  const names = vm.removedDisks && { removedDisks: undefined };
+  return { ...vm, qemu: null, kernel: null, initrd: null, ...names, ...hardware, ...domain };
 }
 
 const descriptionSchema = z.object({

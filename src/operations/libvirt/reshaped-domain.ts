@@ -51,9 +51,10 @@ export function reshapeDomain(
 }
 
 /** By the name of each disk that the VM still has of the protected domain: its target there, like `vda`. */
-export function originalTargets({ domain }: QemuVmConfig, before: SourceVm): Map<string, string> {
+export function originalTargets({ disks, domain }: QemuVmConfig, before: SourceVm): Map<string, string> {
   const targets = before.disks.map(({ name }, index) => [`disk${index}`, name] as const);
-  return new Map(targets.filter(([name]) => domain!.devices.some(({ drive }) => drive === name)));
+  const isAdded = (name: string): boolean => domain!.added?.some(({ drive }) => drive === name) === true;
+  return new Map(targets.filter(([name]) => disks.some((disk) => disk.name === name) && !isAdded(name)));
 }
 
 /** None: the domain's own order stays. */
