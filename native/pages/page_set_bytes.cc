@@ -1,18 +1,11 @@
 // A PageSet as bytes.
-#include <fcntl.h>
-#include <sys/stat.h>
-#include <unistd.h>
-
 #include <array>
-#include <cerrno>
 #include <cstring>
+#include <string>
 #include <utility>
 
 #include "os/bytes.h"
 #include "os/check.h"
-#include "os/memory_file.h"
-#include "os/unique_fd.h"
-#include "pages/file_io.h"
 #include "pages/page_set.h"
 #include "pages/page_set_layout.h"
 
@@ -111,25 +104,6 @@ Status PageSet::TakeFrom(std::span<const std::byte>* bytes, SetFormat format) {
   Status status = Load(bytes->first(std::min(bytes->size(), SavedBytes())));
   if (status.ok()) *bytes = bytes->subspan(SavedBytes());
   return status;
-}
-
-Status PageSet::LoadFile(const std::string& path) {
-  const UniqueFd fd = OpenMemoryFile(path, O_RDONLY);
-  if (!fd.valid()) return {"PAGE_SET", ErrnoText("open " + path, errno)};
-  struct stat file {};
-  if (fstat(fd.get(), &file) != 0) return {"PAGE_SET", ErrnoText("stat " + path, errno)};
-  Status misfit{"PAGE_SET", path + " is not a set of " + std::to_string(pages_) + " pages"};
-  if (!S_ISREG(file.st_mode) || std::cmp_greater(file.st_size, MostBytes(pages_))) return misfit;
-  std::vector<std::byte> bytes(static_cast<size_t>(file.st_size));
-  if (const int error = ReadOrWriteAll(pread, fd.get(), 0, std::span(bytes)))
-    return {"PAGE_SET", ErrnoText("read " + path, error)};
-  if (bytes.size() % sizeof(uint64_t) == 0) return Load(bytes);
-  PageSet loaded(pages_);
-  std::span<const std::byte> rest = bytes;
-  if (Status s = loaded.TakeRuns(&rest); !s.ok()) return s;
-  if (!rest.empty()) return misfit;
-  *this = std::move(loaded);
-  return Ok();
 }
 
 }  // namespace falcon

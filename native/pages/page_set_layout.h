@@ -15,6 +15,7 @@ inline constexpr size_t kSetChunkPages = kSetChunkWords * kSetWordPages;
 inline constexpr uint64_t kAllBits = ~uint64_t{0};
 
 inline size_t WordsOf(size_t pages) { return (pages + kSetWordPages - 1) / kSetWordPages; }
+inline size_t ChunksOf(size_t pages) { return (pages + kSetChunkPages - 1) / kSetChunkPages; }
 
 // Bits [from, to) of a word; from < to <= 64.
 inline uint64_t WordBits(size_t from, size_t to) {

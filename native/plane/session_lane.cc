@@ -55,7 +55,7 @@ void SessionLane::Open(TransferOptions options) {
   options.reserve_inbox = reserve_inbox_;
   options.video_bytes = video_bytes_;
   LetLeave();
-  if (leaving_ != nullptr) {
+  if (leaving_ != nullptr || !backlog_->empty()) {
     waiting_ = std::move(options);
     return;
   }
@@ -128,9 +128,19 @@ void SessionLane::MissedChanges(const Status& why) {
 
 void SessionLane::Round(SessionId session, uint32_t round, RoundPages pages, bool final,
                         size_t from) {
+  if (backlog_->Defers([=, this] { Round(session, round, pages, final, from); })) return;
   if (!InSession(session) || source_ == nullptr) return;
+  TakePending();
   pending_ = PageSet(final ? 0 : source_->options().pages());
   source_->Round(round, pages, final, bases_, from);
+}
+
+// Empties `pending_`, and returns how many pages it had.
+size_t SessionLane::TakePending() {
+  const size_t pages = pending_.Count();
+  const bool small = pending_.parts() <= kStepParts;
+  aside_->Do([freed = std::exchange(pending_, PageSet())] {}, small);
+  return pages;
 }
 
 void SessionLane::Sync(SessionId session) {
@@ -169,12 +179,14 @@ void SessionLane::Send(SessionId session, const std::string& path, bool passive)
 
 // A verification begins with a look at a guest that runs.
 void SessionLane::Look(SessionId session) {
+  if (backlog_->Defers([=, this] { Look(session); })) return;
   if (!InSession(session) || verify_ == nullptr) return;
   verify_->Look();
 }
 
 // A verification: the guest stands still, and the state of its devices is in the file.
 void SessionLane::Take(SessionId session, const std::string& path) {
+  if (backlog_->Defers([=, this] { Take(session, path); })) return;
   if (!InSession(session) || verify_ == nullptr || port_->held_op() == 0) return;
   if (Status s = verify_->Take(port_->held_op(), path, port_->CaptureFacts(clock_->Now())); !s.ok())
     Failed(session, s);
@@ -320,7 +332,7 @@ int SessionLane::Poll(Nanoseconds now) {
   LookAtWhatRests();
   if (waiting_.has_value()) {
     LetLeave();
-    if (leaving_ == nullptr) Begin(*std::exchange(waiting_, std::nullopt));
+    if (leaving_ == nullptr && backlog_->empty()) Begin(*std::exchange(waiting_, std::nullopt));
   }
   if (transfer_ == nullptr) {
     if (leaving_ == nullptr && now - closed_at_ > kStanding) DropParts();
@@ -347,8 +359,7 @@ int SessionLane::Poll(Nanoseconds now) {
       case TransferNews::Kind::kRound: {
         PlaneEvent& event = Emit(PlaneEvent::Kind::kTransferRound, session);
         event.numbers = news.numbers;
-        event.pending_pages =
-            std::exchange(pending_, PageSet()).Count() + stream_->History().unreported_pages();
+        event.pending_pages = TakePending() + stream_->History().unreported_pages();
         break;
       }
       case TransferNews::Kind::kCopied:

@@ -19,6 +19,7 @@
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
 #include "plane/session_pace.h"
+#include "plane/step_queue.h"
 #include "plane/stream/stream.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/verify.h"
@@ -29,7 +30,8 @@ class SessionLane {
  public:
   // All arguments outlive the sessions.
   SessionLane(const PlaneOptions& options, Clock* clock, Fabric* fabric, Replication* replication,
-              GuestPort* port, PlaneEvents* events, TransferBases* bases, Stream* stream)
+              GuestPort* port, PlaneEvents* events, TransferBases* bases, StepQueue* backlog,
+              Stream* stream)
       : self_(options.self),
         digest_threads_(options.digest_threads),
         reserve_inbox_(options.reserve_inbox),
@@ -40,6 +42,7 @@ class SessionLane {
         port_(port),
         events_(events),
         bases_(bases),
+        backlog_(backlog),
         stream_(stream),
         aside_(std::make_unique<Aside>(options.digest_threads != 0)) {}
   ~SessionLane() { End(); }
@@ -108,6 +111,7 @@ class SessionLane {
   static constexpr Nanoseconds kStepLeast = 100 * kMicrosecond;
 
   void Begin(TransferOptions options);
+  size_t TakePending();
   int PatientSteps();
   [[nodiscard]] bool Hurries(Nanoseconds now);
   void TellArrival();
@@ -134,6 +138,7 @@ class SessionLane {
   GuestPort* port_;
   PlaneEvents* events_;
   TransferBases* bases_;
+  StepQueue* backlog_;  // a step that relies on the reported changes must wait for it
   Stream* stream_;
 
   std::unique_ptr<TransferSession> transfer_;
@@ -141,7 +146,8 @@ class SessionLane {
   TransferTarget* target_ = nullptr;
   VerifySession* verify_ = nullptr;
   std::unique_ptr<TransferSession> leaving_;
-  std::optional<TransferOptions> waiting_;  // a session that begins when that one has left
+  std::optional<TransferOptions>
+      waiting_;  // a session that begins once that has left, and no backlog is left
   uint64_t leaving_generation_ = 0;
   uint64_t leaving_ticket_ = 0;
   PageSet pending_;       // source: collected during the round that runs, by other lanes

@@ -4,15 +4,22 @@
 #include <utility>
 
 #include "os/check.h"
+#include "pages/page_set_reader.h"
 
 namespace falcon {
+namespace {
+
+// Between steps of the backlog, ordinary threads get the core of a realtime one.
+constexpr Nanoseconds kBacklogRest = 200 * kMicrosecond;
+
+}  // namespace
 
 Sessions::Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric,
                    Replication* replication, GuestPort* port, PlaneEvents* events, Stream* stream)
-    : stream_(stream) {
+    : stream_(stream), bases_(&stream->aside()) {
   for (auto& lane : lanes_)
     lane = std::make_unique<SessionLane>(options, clock, fabric, replication, port, events, &bases_,
-                                         stream);
+                                         &backlog_, stream);
 }
 
 void Sessions::Open(TransferOptions options) {
@@ -35,17 +42,26 @@ SessionLane& Sessions::Of(SessionId session) {
 
 void Sessions::Collected(SessionId session, const std::string& path) {
   if (guest_pages_ == 0) return;
-  PageSet changed(guest_pages_);
-  if (const Status status = changed.LoadFile(path); !status.ok()) {
-    bases_.ForgetAll();
-    stream_->Forget();
-    Of(session).Failed(session, status);
-    for (auto& lane : lanes_) lane->MissedChanges(status);
-    return;
-  }
-  CollectEpochs();
-  stream_->History().Collected(changed);
-  Changed(changed);
+  const auto log = std::make_shared<PageSetReader>();
+  if (const Status s = log->Open(path, guest_pages_); !s.ok()) return LoseChanges(session, s);
+  backlog_.Add([this, session, log] {
+    PageSet changed;
+    if (const Status s = log->Next(&changed); !s.ok()) {
+      LoseChanges(session, s);
+      return true;
+    }
+    CollectEpochs();
+    stream_->History().Collected(changed);
+    Changed(changed);
+    return log->finished();
+  });
+}
+
+void Sessions::LoseChanges(SessionId session, const Status& why) {
+  bases_.ForgetAll();
+  stream_->Forget();
+  Of(session).Failed(session, why);
+  for (auto& lane : lanes_) lane->MissedChanges(why);
 }
 
 void Sessions::Changed(const PageSet& pages) {
@@ -58,14 +74,23 @@ void Sessions::CollectEpochs() {
 }
 
 void Sessions::Rebase(PeerId peer, uint64_t epoch) {
-  CollectEpochs();
-  std::optional<PageSet> changed = stream_->History().ChangedSince(epoch);
-  if (!changed.has_value()) return bases_.Forget(peer);
-  bases_.Restore(peer, std::move(*changed));
+  backlog_.Add([this, peer, epoch, next = size_t{0}]() mutable {
+    const bool is_first = next == 0;
+    if (is_first) CollectEpochs();
+    const std::optional<PageSet> changed = stream_->History().ChangedSince(epoch, &next);
+    if (!changed.has_value()) {
+      bases_.Forget(peer);
+      return true;
+    }
+    if (is_first) bases_.Restore(peer, changed->pages());
+    bases_.Add(peer, *changed);
+    return next == 0;
+  });
 }
 
 void Sessions::Forget(size_t peer) {
   if (peer < kMaxMembers) return bases_.Forget(static_cast<PeerId>(peer));
+  backlog_.Clear();
   bases_.ForgetAll();
   stream_->Forget();
   // The guest may be another, or of another size.
@@ -77,10 +102,13 @@ void Sessions::Forget(size_t peer) {
 }
 
 void Sessions::End() {
+  backlog_.Clear();
   for (auto& lane : lanes_) lane->End();
 }
 
 int Sessions::Poll(Nanoseconds now) {
+  if (stream_->unreported_is_large()) CollectEpochs();
+  backlog_.Step();
   int done = 0;
   for (auto& lane : lanes_) done += lane->Poll(now);
   return done;
@@ -95,7 +123,7 @@ bool Sessions::active() const {
 }
 
 Nanoseconds Sessions::NextDeadline(Nanoseconds now) const {
-  Nanoseconds next = now + kSecond;
+  Nanoseconds next = now + (backlog_.empty() ? kSecond : kBacklogRest);
   for (const auto& lane : lanes_) next = std::min(next, lane->NextDeadline(now));
   return next;
 }

@@ -24,7 +24,8 @@ class Sessions final : public SyncWatcher {
   void Open(TransferOptions options);
   // The lane that runs the session; the first lane if none does.
   [[nodiscard]] SessionLane& Of(SessionId session);
-  // The file holds the pages that were written since the last collection, by any session.
+  // The file holds the pages that were written since the last collection, by any session. This and
+  // Rebase take several polls if much has changed. Sessions that need the result wait for that.
   void Collected(SessionId session, const std::string& path);
   // The common point with the peer is this epoch of the stream, which both have had.
   void Rebase(PeerId peer, uint64_t epoch);
@@ -42,10 +43,12 @@ class Sessions final : public SyncWatcher {
 
  private:
   void Changed(const PageSet& pages);
+  void LoseChanges(SessionId session, const Status& why);
   void CollectEpochs();
 
   Stream* stream_;
   TransferBases bases_;     // before the lanes, which use it
+  StepQueue backlog_;       // of changes that the bases and the lanes lack so far
   size_t guest_pages_ = 0;  // 0: no session was opened for this guest
   std::array<std::unique_ptr<SessionLane>, kLanes> lanes_;
 };

@@ -134,7 +134,7 @@ struct Pair {
         Places("source", false));
     target = std::make_unique<DiskTarget>(
         DiskSession{7, &aside, &inboxes[1], writers[1].get(), key}, Places("target", keep));
-    target->Since(Guest(target_changed), kRamPages);
+    target->Since(std::make_shared<PageSet>(Guest(target_changed)), kRamPages);
     if (falcon::Status s = source->Open(); !s.ok()) return s;
     return target->Open();
   }

@@ -143,6 +143,15 @@ TEST(ranges_lie_on_the_disks_and_ascend) {
   CHECK(!parses({{100, 10}, {109, 1}}));
 }
 
+// All pieces together.
+std::optional<PageSet> ChangedSince(const EpochHistory& history, uint64_t epoch) {
+  size_t next = 0;
+  std::optional<PageSet> changed = history.ChangedSince(epoch, &next);
+  while (changed.has_value() && next != 0)
+    changed->Unite(history.ChangedSince(epoch, &next).value_or(PageSet()));
+  return changed;
+}
+
 TEST(the_history_has_all_of_a_range) {
   falcon::PlaneEvents events;
   falcon::Aside aside(false);
@@ -155,7 +164,7 @@ TEST(the_history_has_all_of_a_range) {
   const std::array<uint32_t, 2> extents{0, 3};
   CHECK(std::ranges::equal(events.queue().front().bytes, std::as_bytes(std::span(extents))));
   CHECK(history.unreported_pages() == 258);
-  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == size_t{6} * 64);
+  CHECK(ChangedSince(history, 1).value_or(PageSet()).Count() == size_t{6} * 64);
 }
 
 TEST(only_memory_that_the_last_epoch_wrote_counts_as_rewritten) {
@@ -189,9 +198,9 @@ TEST(the_history_of_the_largest_guest_costs_what_was_written) {
   history.Complete(HeaderOf(1, 3), 0);
   CHECK(events.queue().front().bytes.size() == 2 * sizeof(uint32_t));
   // The disk has 2^20 stamps, whatever its size.
-  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == kDisk + 1);
-  CHECK(history.ChangedSince(2).value_or(PageSet()).Count() == (kDisk >> 20) + 1);
-  CHECK(history.ChangedSince(3).value_or(PageSet(1)).Empty());
+  CHECK(ChangedSince(history, 1).value_or(PageSet()).Count() == kDisk + 1);
+  CHECK(ChangedSince(history, 2).value_or(PageSet()).Count() == (kDisk >> 20) + 1);
+  CHECK(ChangedSince(history, 3).value_or(PageSet(1)).Empty());
 }
 
 TEST(a_cached_page_costs_the_blocks_that_changed) {
@@ -292,7 +301,7 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   falcon::Aside aside(false);
   EpochHistory history(&events, &aside);
   const auto changed = [&](uint64_t epoch) {
-    return history.ChangedSince(epoch).value_or(PageSet()).Count();
+    return ChangedSince(history, epoch).value_or(PageSet()).Count();
   };
   history.Begin(kShape);
   for (uint64_t epoch = 5; epoch <= 7; ++epoch) {
@@ -308,10 +317,10 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   history.Complete(HeaderOf(200, 8), 0);
   CHECK(changed(5) == 4);
   CHECK(changed(7) == 2);
-  CHECK(!history.ChangedSince(4).has_value());
-  CHECK(!history.ChangedSince(9).has_value());
+  CHECK(!ChangedSince(history, 4).has_value());
+  CHECK(!ChangedSince(history, 9).has_value());
   history.Forget();
-  CHECK(!history.ChangedSince(7).has_value());
+  CHECK(!ChangedSince(history, 7).has_value());
 }
 
 TEST(a_disk_extent_is_reported_again_after_a_generation_may_have_been_made) {

@@ -14,6 +14,8 @@
 
 #include "check.h"
 #include "os/random.h"
+#include "pages/page_set_layout.h"
+#include "pages/page_set_reader.h"
 
 namespace {
 
@@ -184,7 +186,12 @@ TEST(sets_of_several_chunks) {
     const Bits theirs = DrawLarge(&random, &other);
     if (round % 4 == 0) set.Subtract(other);
     if (round % 4 == 1) set.Intersect(other);
-    if (round % 4 >= 2) set.UnitePart(other, first);
+    if (round % 4 == 2) set.UnitePart(other, first);
+    if (round % 4 == 3) {
+      const size_t middle = 64 * random.Below(other.pages() / 64);
+      set.UnitePart(other, first, {middle, other.pages() - middle});
+      set.UnitePart(other, first, {0, middle});
+    }
     for (size_t page = 0; page < pages; ++page) {
       const bool there = theirs[first + page];
       expected[page] =
@@ -208,6 +215,7 @@ TEST(a_set_of_the_largest_guest_costs_what_it_holds) {
   PageSet other = set;
   other.Unite(set);
   CHECK(other.Count() == (size_t{1} << 31) + 1);
+  CHECK(other.parts() == 4);
   std::vector<std::byte> bytes;
   other.AppendTo(&bytes, SetFormat::kRuns);
   CHECK(bytes.size() == sizeof(uint32_t) + 4 * sizeof(falcon::WordRun));
@@ -281,6 +289,43 @@ TEST(bytes_that_do_not_fit_are_refused) {
   }
 }
 
+falcon::Status ReadAll(const std::string& path, PageSet* set) {
+  falcon::PageSetReader reader;
+  if (falcon::Status s = reader.Open(path, set->pages()); !s.ok()) return s;
+  do {
+    PageSet piece;
+    if (falcon::Status s = reader.Next(&piece); !s.ok()) return s;
+    CHECK(piece.parts() <= falcon::kStepParts);
+    set->Unite(piece);
+  } while (!reader.finished());
+  return falcon::Ok();
+}
+
+TEST(a_file_of_runs_is_read_in_pieces_unless_it_changes) {
+  char path[] = "/tmp/falcon-pages-XXXXXX";
+  const falcon::UniqueFd file(mkstemp(path));
+  REQUIRE(file.valid());
+  PageSet set(1000 * falcon::kSetChunkPages);
+  Random random(5);
+  for (int i = 0; i < 20000; ++i) set.Set(random.Below(set.pages() >> (i % 2 * 6)));
+  std::vector<std::byte> bytes;
+  set.AppendTo(&bytes, SetFormat::kRuns);
+  CHECK(write(file.get(), bytes.data(), bytes.size()) == static_cast<ssize_t>(bytes.size()));
+  PageSet loaded(set.pages());
+  CHECK(ReadAll(path, &loaded).ok());
+  CHECK(loaded == set);
+
+  falcon::PageSetReader reader;
+  CHECK(reader.Open(path, set.pages()).ok());
+  CHECK(reader.Next(&loaded).ok());
+  const timespec modified[] = {{1, 0}, {1, 0}};
+  CHECK(futimens(file.get(), modified) == 0);
+  CHECK(std::string(reader.Next(&loaded).code()) == "PAGE_SET");
+  CHECK(ftruncate(file.get(), static_cast<off_t>(bytes.size() - sizeof(falcon::WordRun))) == 0);
+  CHECK(std::string(reader.Open(path, set.pages()).code()) == "PAGE_SET");
+  unlink(path);
+}
+
 TEST(a_file_is_loaded_whole_or_not_at_all) {
   char directory[] = "/tmp/falcon-pages-XXXXXX";
   REQUIRE(mkdtemp(directory) != nullptr);
@@ -297,12 +342,12 @@ TEST(a_file_is_loaded_whole_or_not_at_all) {
   };
   const auto refused = [](const std::string& name) {
     PageSet loaded(100000);
-    return std::string(loaded.LoadFile(name).code()) == "PAGE_SET" && loaded.Empty();
+    return std::string(ReadAll(name, &loaded).code()) == "PAGE_SET" && loaded.Empty();
   };
   CHECK(refused(path));
   write_file(bytes.size());
   PageSet loaded(set.pages());
-  CHECK(loaded.LoadFile(path).ok());
+  CHECK(ReadAll(path, &loaded).ok());
   CHECK(loaded == set);
   write_file(bytes.size() - 8);
   CHECK(refused(path));

@@ -18,43 +18,12 @@
 #include "plane/data_plane.h"
 #include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
+#include "session_pair.h"
 
 namespace {
 
 using namespace falcon;
 using namespace falcon::test;
-
-// The grants that a plane told when it opened its side.
-std::string Opened(const Member& m, size_t which) {
-  for (const PlaneEvent& event : m.plane->events()) {
-    if (event.kind != PlaneEvent::Kind::kTransferOpened) continue;
-    const std::string text(reinterpret_cast<const char*>(event.bytes.data()), event.bytes.size());
-    const size_t inbox = static_cast<uint8_t>(text[0]) | static_cast<size_t>(text[1]) << 8;
-    return which == 0 ? text.substr(2, inbox) : text.substr(2 + inbox);
-  }
-  return {};
-}
-
-// Gone with all that is in it, also when a test ends early.
-class Folder {
- public:
-  Folder() { FALCON_CHECK(mkdtemp(path_.data()) != nullptr); }
-  ~Folder() { std::filesystem::remove_all(path_); }
-  Folder(const Folder&) = delete;
-  Folder& operator=(const Folder&) = delete;
-  [[nodiscard]] const std::string& path() const { return path_; }
-
- private:
-  std::string path_ = "/dev/shm/falcon-plane-XXXXXX";
-};
-
-TransferOptions SessionOf(size_t ram_bytes) {
-  TransferOptions options;
-  options.session = 5;
-  options.ram_bytes = ram_bytes;
-  options.key = MakeDigestKey();
-  return options;
-}
 
 // Both sides of a session over the files ram0 and ram1, ready for its first round; *options become
 // those of the target.

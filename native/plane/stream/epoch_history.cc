@@ -4,6 +4,8 @@
 #include <bit>
 #include <utility>
 
+#include "pages/page_set_layout.h"
+
 namespace falcon {
 
 void EpochHistory::Begin(const GuestShape& shape) {
@@ -101,16 +103,26 @@ bool EpochHistory::InLastEpoch(uint64_t page) const {
   return stamps_ != nullptr && page < shape_.ram_pages && stamps_->At(page) >= last();
 }
 
-std::optional<PageSet> EpochHistory::ChangedSince(uint64_t epoch) const {
+// The memory's parts alone never make it so: a busy guest touches them all in every epoch.
+bool EpochHistory::unreported_is_large() const {
+  return unreported_.has_value() &&
+         unreported_->parts() > ChunksOf(shape_.ram_pages) + 2 * kStepParts;
+}
+
+std::optional<PageSet> EpochHistory::ChangedSince(uint64_t epoch, size_t* next) const {
   const auto has = [epoch](const EpochBranch& branch) {
     return branch.id != 0 && branch.first <= epoch && epoch <= branch.last;
   };
   if (std::ranges::none_of(lineage_, has)) return std::nullopt;
   PageSet changed(shape_.pages);
-  stamps_->ForEachAfter(epoch, [&](PageRun stamps) {
+  const std::function<void(PageRun)> add = [&](PageRun stamps) {
     const size_t first = PageOf(stamps.first);
     changed.SetRun({first, PageOf(stamps.first + stamps.count) - first});
-  });
+  };
+  size_t read = 0;
+  while (*next < stamps_->groups() && read < kStepStamps && changed.parts() < kStepParts)
+    read += stamps_->ForEachAfter(epoch, (*next)++, add);
+  if (*next >= stamps_->groups()) *next = 0;
   return changed;
 }
 

@@ -47,8 +47,11 @@ class EpochHistory {
   }
   // False for a page that is not of memory.
   [[nodiscard]] bool InLastEpoch(uint64_t page) const;
-  // Nothing: that epoch is not in the lineage.
-  [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch) const;
+  // So much has collected that TakeUnreported should not wait for a session.
+  [[nodiscard]] bool unreported_is_large() const;
+  // Returns a bounded piece of the pages that were written after `epoch`. *next is 0 for the first
+  // piece, and becomes 0 again with the last. Nothing: that epoch is not in the lineage.
+  [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch, size_t* next) const;
 
   // The guest has received its last epoch as a passive backup, and differs from it only by what is
   // still in QEMU's dirty log. That log may be read some time before it is reported here, so this
@@ -63,6 +66,7 @@ class EpochHistory {
   // Neighbouring pages of the disks share a stamp: at least so many, and more on large disks.
   static constexpr size_t kDiskStampPages = 64;
   static constexpr size_t kDiskStampsMost = size_t{1} << 20;
+  static constexpr size_t kStepStamps = size_t{1} << 15;
   static constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
 
   [[nodiscard]] size_t StampOf(uint64_t page) const;

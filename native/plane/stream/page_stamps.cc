@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <span>
-#include <utility>
 
 #include "os/check.h"
 #include "os/prefetch.h"
@@ -41,23 +40,18 @@ void PageStamps::Prefetch(size_t place) const {
   if (!group.stamps.empty()) PrefetchLine(&group.stamps[place % kGroupPlaces]);
 }
 
-void PageStamps::ForEachAfter(uint64_t epoch, const std::function<void(PageRun)>& each) const {
-  PageRun run;
-  const auto add = [&](size_t first, size_t count) {
-    if (run.count > 0 && run.first + run.count < first) each(std::exchange(run, {}));
-    run = {run.count == 0 ? first : run.first, run.count + count};
-  };
-  for (size_t number = 0; number < groups_.size(); ++number) {
-    const Group& group = groups_[number];
-    if (group.oldest > epoch) {
-      add(number * kGroupPlaces, kGroupPlaces);
-    } else if (group.newest > epoch) {
-      for (size_t i = 0; i < group.stamps.size(); ++i) {
-        if (group.stamps[i] > epoch) add(number * kGroupPlaces + i, 1);
-      }
-    }
+size_t PageStamps::ForEachAfter(uint64_t epoch, size_t group,
+                                const std::function<void(PageRun)>& each) const {
+  const auto& [oldest, newest, stamps] = groups_[group];
+  const size_t first = group * kGroupPlaces;
+  if (oldest > epoch) each({first, kGroupPlaces});
+  if (oldest > epoch || newest <= epoch) return 1;
+  for (size_t at = 0; at < stamps.size(); ++at) {
+    const size_t from = at;
+    while (at < stamps.size() && stamps[at] > epoch) ++at;
+    if (at > from) each({first + from, at - from});
   }
-  if (run.count > 0) each(run);
+  return stamps.size();
 }
 
 }  // namespace falcon

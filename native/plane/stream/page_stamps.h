@@ -15,8 +15,10 @@ class PageStamps {
   explicit PageStamps(size_t places);
 
   void Stamp(PageRun places, uint64_t epoch);
-  // Calls `each` with the runs of places that have a later stamp, in ascending order.
-  void ForEachAfter(uint64_t epoch, const std::function<void(PageRun)>& each) const;
+  // Calls `each` with the runs of places in one group that have a later stamp, in ascending order.
+  // Returns how many stamps it has read.
+  size_t ForEachAfter(uint64_t epoch, size_t group, const std::function<void(PageRun)>& each) const;
+  [[nodiscard]] size_t groups() const { return groups_.size(); }
   [[nodiscard]] uint64_t At(size_t place) const;
   void Prefetch(size_t place) const;
 

@@ -24,6 +24,9 @@ class Stream {
   Status StandBy(const TransferOptions& session, std::span<const std::byte> state, Op boot_op);
   // Up to date with every checkpoint that QEMU has taken.
   [[nodiscard]] EpochHistory& History();
+  // As EpochHistory's, without taking QEMU's answer first.
+  [[nodiscard]] bool unreported_is_large() const { return history_.unreported_is_large(); }
+  [[nodiscard]] Aside& aside() { return aside_; }
   // The dirty log restarts, or the guest is another.
   void Forget();
 

@@ -26,6 +26,12 @@ size_t CountOf(const std::vector<PageSet>& disks) {
   return count;
 }
 
+bool IsSmall(const std::vector<PageSet>& disks) {
+  size_t parts = 0;
+  for (const PageSet& pages : disks) parts += pages.parts();
+  return parts <= kStepParts;
+}
+
 Status LoadWindows(std::span<const std::byte> answer, std::vector<PageSet>* disks) {
   for (PageSet& windows : *disks) {
     const size_t bytes = windows.SavedBytes();
@@ -67,8 +73,8 @@ void DiskSource::Changed(const PageSet& guest, size_t first) {
   UniteDisks(&pending_, guest, first);
 }
 
-void DiskSource::Limit(const PageSet& disks) {
-  UniteDisks(&pending_, disks, 0);
+void DiskSource::Limit(std::span<const std::byte> extents) {
+  ungathered_.AddExtents(extents);
   limited_ = true;
 }
 
@@ -76,9 +82,9 @@ void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first
                        size_t from) {
   FALCON_CHECK(!running());
   compares_ = which == RoundPages::kDisks;
-  const bool all = compares_ || (which != RoundPages::kPending && since == nullptr && !limited_);
+  sweeps_used_ = compares_ || (which != RoundPages::kPending && since == nullptr && !limited_);
   if (which == RoundPages::kSinceBase && since != nullptr)
-    UniteDisks(&pending_, since->changed, first);
+    ungathered_.AddPages(since->SharedChanges(), first);
   if (compares_) {
     differing_ = pages_ = NoPages(places_);
     adds_ = DiskAdds::kUsed;
@@ -86,18 +92,36 @@ void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first
     next_ = compared_ = 0;
   } else {
     pages_ = std::exchange(pending_, NoPages(places_));
-    for (size_t disk = 0; disk < differing_.size(); ++disk) differing_[disk].Subtract(pages_[disk]);
   }
   still_ = still;
   figures_ = {};
   passed_ = planned_ = 0;
   windows_ = holes_ = NoWindows(places_);
-  // Even if there is nothing to look for: what was written last may not have left yet.
-  step_ = Phase::kUsed;
-  aside_does_ = session_.aside->Do([this, all] { failure_ = all ? FindUsed() : Ok(); }, !all);
+  step_ = Phase::kGather;
+  Gather();
 }
 
-size_t DiskSource::sweep_pages() const { return CountOf(pages_); }
+void DiskSource::Gather() {
+  if (!compares_ && !ungathered_.Step(&pages_)) return progress_.Advance(1);
+  // Even if there is nothing to look for: what was written last may not have left yet.
+  step_ = Phase::kUsed;
+  aside_does_ =
+      session_.aside->Do([this] { failure_ = FindWindows(); }, !sweeps_used_ && IsSmall(pages_));
+}
+
+// Aside, unless the sweep is small.
+Status DiskSource::FindWindows() {
+  if (Status s = sweeps_used_ ? FindUsed() : Ok(); !s.ok()) return s;
+  for (size_t disk = 0; disk < pages_.size(); ++disk) {
+    windows_[disk] = WindowsOf(pages_[disk]);
+    if (!compares_ && compared()) differing_[disk].Subtract(pages_[disk]);
+  }
+  return Ok();
+}
+
+size_t DiskSource::sweep_pages() const {
+  return step_ == Phase::kGather ? kMaxPages : CountOf(pages_);
+}
 
 bool DiskSource::MakeCopies() {
   std::vector<std::unique_ptr<SparseCopy>> copies;
@@ -134,15 +158,15 @@ void DiskSource::AskForWindows(DiskAdds adds, Phase next) {
 }
 
 Status DiskSource::TakeWindows(std::span<const std::byte> answer) {
+  std::vector<PageSet> theirs = NoWindows(places_);
+  if (Status s = LoadWindows(answer, &theirs); !s.ok()) return s;
   if (step_ == Phase::kChanges) {
-    if (Status s = LoadWindows(answer, &windows_); !s.ok()) return s;
+    for (size_t disk = 0; disk < theirs.size(); ++disk) windows_[disk].Unite(theirs[disk]);
     BeginWindows();
     return Ok();
   }
-  std::vector<PageSet> used = NoWindows(places_);
-  if (Status s = LoadWindows(answer, &used); !s.ok()) return s;
   for (size_t disk = 0; disk < holes_.size(); ++disk) {
-    holes_[disk].Subtract(used[disk]);
+    holes_[disk].Subtract(theirs[disk]);
     windows_[disk].Subtract(holes_[disk]);
   }
   BeginPipeline(0);
@@ -151,7 +175,6 @@ Status DiskSource::TakeWindows(std::span<const std::byte> answer) {
 
 // Both sides' changes are known. A discard counts as one, however little of its range had data.
 void DiskSource::BeginWindows() {
-  for (size_t disk = 0; disk < pages_.size(); ++disk) windows_[disk].Unite(WindowsOf(pages_[disk]));
   // On ZFS a search for holes waits for the pool. A paused guest waits for that only after a
   // discard so large that reading it would take longer.
   const bool may_search = !still_ || sweep_pages() > kCopiedPagesMost;
@@ -198,6 +221,8 @@ void DiskSource::BeginPipeline(size_t from) {
 
 void DiskSource::EndSweep() {
   questions_ = {};
+  const bool small = IsSmall(pages_);
+  session_.aside->Do([freed = std::exchange(pages_, NoPages(places_))] {}, small);
   adds_ = DiskAdds::kNothing;
   step_ = Phase::kIdle;
   if (still_) return;
@@ -222,7 +247,10 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
   }
   // The buffer of a question is needed for the next.
   if (!session_.writer->idle()) return Ok();
-  if (step_ == Phase::kWindows) {
+  if (step_ == Phase::kGather) {
+    ++*done;
+    Gather();
+  } else if (step_ == Phase::kWindows) {
     if (Status s = StepPipeline(done); !s.ok()) return s;
   } else if (step_ == Phase::kChanges || step_ == Phase::kTheirUsed) {
     std::optional<std::span<const std::byte>> answer;

@@ -26,6 +26,7 @@
 #include "pages/journal_writer.h"
 #include "pages/page_set.h"
 #include "pages/sparse_copy.h"
+#include "plane/transfer/disk_changes.h"
 #include "plane/transfer/inbox.h"
 #include "plane/transfer/transfer.h"
 
@@ -91,14 +92,14 @@ class DiskSource {
   // Changed since the last collection: pending for the next sweep. `guest` has the pages of disks
   // from `first` on.
   void Changed(const PageSet& guest, size_t first);
-  // Only these pages, and what the target adds, may differ: no sweep needs all that is used.
-  void Limit(const PageSet& disks);
+  // Only these extents, and what the target adds, may differ: no sweep needs all that is used.
+  void Limit(std::span<const std::byte> extents);
   // A sweep over what is pending, and for a first round over what has changed `since`, or, null,
   // all that the images use.
   // `from`: with kDisks, the window to begin with, counted over all disks.
   void Begin(RoundPages which, const TransferBase* since, size_t first, bool still,
              size_t from = 0);
-  // Of the sweep that has begun.
+  // Of the sweep that has begun; kMaxPages while its changes are still being gathered.
   [[nodiscard]] size_t sweep_pages() const;
   // Before its first step: it will read from copies, and the target may add nothing. False: the
   // host has no address space for them.
@@ -126,7 +127,16 @@ class DiskSource {
   [[nodiscard]] std::array<uint64_t, kTransferNumbers> differing() const;
 
  private:
-  enum class Phase : uint8_t { kIdle, kUsed, kChanges, kHoles, kTheirUsed, kWindows, kForce };
+  enum class Phase : uint8_t {
+    kIdle,
+    kGather,
+    kUsed,
+    kChanges,
+    kHoles,
+    kTheirUsed,
+    kWindows,
+    kForce
+  };
 
   // A window from the question for it to its comparison.
   struct Window {
@@ -137,6 +147,8 @@ class DiskSource {
     Status failure;
   };
 
+  void Gather();
+  Status FindWindows();
   void AskForWindows(DiskAdds adds, Phase next);
   Status TakeWindows(std::span<const std::byte> answer);
   void BeginWindows();
@@ -168,8 +180,10 @@ class DiskSource {
   DiskAdds adds_ = DiskAdds::kChanged;
   bool still_ = false;
   bool limited_ = false;
+  bool sweeps_used_ = false;        // the sweep looks at all that the images use
   bool compares_ = false;           // and moves nothing
   std::vector<PageSet> differing_;  // none: nothing was compared
+  DiskChanges ungathered_;          // for the next sweep, as well as `pending_`
   std::vector<PageSet> pending_;    // for the next sweep
   std::vector<PageSet> pages_;      // of the sweep that runs
   std::vector<PageSet> windows_;    // in which either side has changed something
@@ -202,7 +216,8 @@ class DiskTarget {
 
   // Since the common point this guest has changed these; as DiskSource::Changed. Not called: it may
   // have changed all that is used.
-  void Since(const PageSet& guest, size_t first);
+  void Since(std::shared_ptr<const PageSet> guest, size_t first);
+  void Since(std::span<const std::byte> extents);
   // No guest was here: its disk may have failed, and what the host's page cache has of it says
   // nothing of the disk.
   void ReadAnew() { anew_ = true; }
@@ -217,7 +232,9 @@ class DiskTarget {
   Status Open();
   // Answers what has come. Errors as those of the source.
   Status Step(size_t max_bytes, int* done);
-  [[nodiscard]] bool busy() const { return works_ || !session_.writer->posted(); }
+  [[nodiscard]] bool busy() const {
+    return works_ || !ungathered_.empty() || !session_.writer->posted();
+  }
   [[nodiscard]] bool still() const { return still_; }
   void Hurry(bool hurries) { hurries_.store(hurries, std::memory_order_relaxed); }
   bool TellsProgress() { return progress_.Tells(); }
@@ -260,6 +277,7 @@ class DiskTarget {
   std::shared_ptr<DiskBatch> batch_;  // until the journal has it
   Status retried_error_;
   std::unique_ptr<JournalWriter> journal_;
+  DiskChanges ungathered_;  // until they are in `changed_`
   std::vector<PageSet> changed_;
   std::vector<PageSet> in_use_;  // when it was asked for last
   bool since_ = false;

@@ -56,8 +56,13 @@ void DiskTarget::AddVariables(std::span<const std::byte> state) {
     Append(&variables_, {page, kPageBytes});
 }
 
-void DiskTarget::Since(const PageSet& guest, size_t first) {
-  UniteDisks(&changed_, guest, first);
+void DiskTarget::Since(std::shared_ptr<const PageSet> guest, size_t first) {
+  ungathered_.AddPages(std::move(guest), first);
+  since_ = true;
+}
+
+void DiskTarget::Since(std::span<const std::byte> extents) {
+  ungathered_.AddExtents(extents);
   since_ = true;
 }
 
@@ -149,6 +154,10 @@ Status DiskTarget::PutInPlace() {
 }
 
 Status DiskTarget::Step(size_t max_bytes, int* done) {
+  if (!ungathered_.empty()) {
+    ++*done;
+    if (!ungathered_.Step(&changed_)) return Ok();
+  }
   if (!session_.writer->posted()) {
     if (Status s = session_.writer->Step(max_bytes, done); !s.ok()) return s;
   }

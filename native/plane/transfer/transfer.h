@@ -101,8 +101,6 @@ struct TransferOptions {
   [[nodiscard]] size_t pages() const;
   // The most that the state of the devices and of the data plane may take together.
   [[nodiscard]] size_t state_bytes() const;
-  // The pages of the disks that such runs name.
-  [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
   // No guest runs on either side, so the session needs no vm-sync entry.
   [[nodiscard]] bool disks_only() const { return ram_bytes == 0 && !disks.empty(); }
   [[nodiscard]] bool takes_pieces() const { return set_format != SetFormat::kBitmap; }
@@ -125,7 +123,12 @@ struct RoundFigures {
 inline constexpr size_t kTransferNumbers = 11;
 
 // What a guest and a peer's have in common since they were equal.
-struct TransferBase {
+struct TransferBase : std::enable_shared_from_this<TransferBase> {
+  // `changed`, for a session that reads it in steps while the base may be replaced.
+  [[nodiscard]] std::shared_ptr<const PageSet> SharedChanges() const {
+    return {shared_from_this(), &changed};
+  }
+
   PageSet changed;  // by this guest, since then: of memory and disks
   // Pages of memory that may hold something: all others are zero, and must not be read. Of no page:
   // it is not known, and the guest's memory has to be looked through.
@@ -134,10 +137,14 @@ struct TransferBase {
 
 class TransferBases {
  public:
+  // `aside` frees large bases, and outlives all users of them. Null: their last user does.
+  explicit TransferBases(Aside* aside = nullptr) : aside_(aside) {}
+
   // The common point with `peer` is now.
   void Begin(PeerId peer, size_t pages, PageSet resident);
-  // It was earlier, and these pages have changed since.
-  void Restore(PeerId peer, PageSet changed);
+  // It was earlier. Add must follow with the pages that have changed since.
+  void Restore(PeerId peer, size_t pages);
+  void Add(PeerId peer, const PageSet& changed);
   void Forget(PeerId peer);
   void ForgetAll();
   void Changed(const PageSet& pages);
@@ -145,7 +152,8 @@ class TransferBases {
   [[nodiscard]] const TransferBase* Since(PeerId peer) const;
 
  private:
-  std::array<std::unique_ptr<TransferBase>, kMaxMembers> bases_;
+  Aside* aside_;
+  std::array<std::shared_ptr<TransferBase>, kMaxMembers> bases_;
 };
 
 struct TransferNews {

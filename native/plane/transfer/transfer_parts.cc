@@ -49,18 +49,6 @@ std::vector<DiskJournal::Disk> TransferOptions::JournaledFiles() const {
   return files;
 }
 
-PageSet TransferOptions::DiskPages(std::span<const std::byte> changes) const {
-  constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
-  PageSet set(pages() - ram_bytes / kPageBytes);
-  std::array<uint32_t, 2> run{};
-  for (; changes.size() >= sizeof run; changes = changes.subspan(sizeof run)) {
-    std::memcpy(run.data(), changes.data(), sizeof run);
-    const size_t first = std::min(run[0] * kExtentPages, set.pages());
-    set.SetRun({first, std::min(run[1] * kExtentPages, set.pages() - first)});
-  }
-  return set;
-}
-
 RegionId TransferOptions::SourceInbox() const {
   if (source) return static_cast<RegionId>(kInboxRegion + lane);
   // Attach refuses a grant that is malformed, or of the log's region.
@@ -68,17 +56,29 @@ RegionId TransferOptions::SourceInbox() const {
 }
 
 void TransferBases::Begin(PeerId peer, size_t pages, PageSet resident) {
-  bases_[peer] = std::make_unique<TransferBase>(PageSet(pages), std::move(resident));
+  const auto destroy = [aside = aside_](TransferBase* unused) {
+    std::unique_ptr<TransferBase> base(unused);
+    if (aside != nullptr && base->changed.parts() + base->resident.parts() > kStepParts)
+      aside->Destroy(std::move(base));
+  };
+  bases_[peer] = std::shared_ptr<TransferBase>(new TransferBase, destroy);
+  bases_[peer]->changed = PageSet(pages);
+  bases_[peer]->resident = std::move(resident);
 }
 
-void TransferBases::Restore(PeerId peer, PageSet changed) {
+void TransferBases::Restore(PeerId peer, size_t pages) {
   // Every base knows the same of this guest, and a search takes as long as its memory is large.
   PageSet resident;
   for (const auto& base : bases_) {
-    if (base != nullptr && base->changed.pages() == changed.pages() && resident.pages() == 0)
+    if (base != nullptr && base->changed.pages() == pages && resident.pages() == 0)
       resident = base->resident;
   }
-  bases_[peer] = std::make_unique<TransferBase>(std::move(changed), std::move(resident));
+  Begin(peer, pages, std::move(resident));
+}
+
+void TransferBases::Add(PeerId peer, const PageSet& changed) {
+  TransferBase* base = bases_[peer].get();
+  if (base != nullptr && base->changed.pages() == changed.pages()) base->changed.Unite(changed);
 }
 
 void TransferBases::Forget(PeerId peer) { bases_[peer].reset(); }

@@ -88,7 +88,7 @@ class Source final : public TransferSource {
   }
 
   void LimitDisks(std::span<const std::byte> changes) override {
-    if (disks_ != nullptr) disks_->Limit(options_.DiskPages(changes));
+    if (disks_ != nullptr) disks_->Limit(changes);
   }
 
   void Round(uint32_t round, RoundPages which, bool final, TransferBases* bases,

@@ -29,11 +29,11 @@ class Target final : public TransferTarget {
         writer_(fabric, options_.peer, options_.SourceInbox()),
         disks_(DiskTarget::Make(options_, aside, &writer_)) {
     if (disks_ != nullptr && options_.disk_changes.has_value())
-      disks_->Since(options_.DiskPages(*options_.disk_changes), 0);
+      disks_->Since(*options_.disk_changes);
     if (base == nullptr) return;
     changed_ = std::make_unique<PageSet>(pages_);
     changed_->UnitePart(base->changed, 0);
-    if (disks_ != nullptr) disks_->Since(base->changed, pages_);
+    if (disks_ != nullptr) disks_->Since(base->SharedChanges(), pages_);
     resident_known_ = base->resident.pages() == pages_;
     if (resident_known_) resident_ = base->resident;
   }
