@@ -12,6 +12,11 @@ import type { StampRun } from '../wire/disk-history.js';
 /** A write of more extents than this within one cell sets the generation of the entire cell. */
 const exactRunMax = 64;
 
+/** How many extents share a cell on disks with so many extents. */
+export function cellExtentsOf(extents: number): number {
+  return 2 ** Math.max(0, Math.ceil(Math.log2(extents / bounds.diskStampCells)));
+}
+
 export class ExtentStamps {
   readonly length: number;
   private readonly cellExtents: number;
@@ -21,7 +26,7 @@ export class ExtentStamps {
 
   constructor(length: number) {
     this.length = length;
-    this.cellExtents = 2 ** Math.max(0, Math.ceil(Math.log2(length / bounds.diskStampCells)));
+    this.cellExtents = cellExtentsOf(length);
     this.cells = new Float64Array(Math.ceil(length / this.cellExtents));
   }
 

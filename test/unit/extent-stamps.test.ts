@@ -109,3 +109,23 @@ void t.test('a dirty log names the same extents in both formats', async (t) => {
       t.throws(misfit, { code: 'GUEST_STATE_INVALID' });
   }
 });
+
+void t.test('a dirty log of writes all over a large disk gives a bounded number of runs', (t) => {
+  const [writes, extentsApart, wordsPerExtent] = [200_000, 40, 4];
+  const extents = writes * extentsApart + 1;
+  const log = Buffer.alloc(4 + 16 * writes);
+  log.writeUInt32LE(writes);
+  for (let write = 0; write < writes; write++) {
+    log.writeUInt32LE((write + 1) * extentsApart * wordsPerExtent, 4 + 16 * write);
+    log.writeUInt32LE(1, 8 + 16 * write);
+    log.writeUInt32LE(1, 12 + 16 * write);
+  }
+  const runs = dirtyExtentsOf(log, 0, extents * mebibyte);
+  t.ok(runs.length <= bounds.diskStampsExact + bounds.diskStampCells, `${runs.length} runs`);
+  const covered = new Uint8Array(extents);
+  for (const [first, count] of runs) covered.fill(1, first, first + count);
+  const written = Array.from({ length: writes }, (_unused, write) => (write + 1) * extentsApart);
+  t.ok(written.every((extent) => covered[extent] === 1));
+  t.ok(runs.every(([first, count]) => first + count <= extents));
+  t.end();
+});

@@ -1,4 +1,5 @@
 /** Reads the disks' part of a dirty log. native/pages/page_set.h has its two formats. */
+import { cellExtentsOf } from '../../guest/extent-stamps.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
@@ -11,15 +12,23 @@ const wordsPerExtent = mebibyte / bytesPerWord;
 const countBytes = 4;
 const runBytes = 16;
 
-/** The extents of 1 MiB, numbered through all disks, in which a page was written. Errors: GUEST_STATE_INVALID. */
+/**
+ * The extents of 1 MiB, numbered through all disks, in which a page was written. Beyond the number of extents
+ * that the generations record exactly, runs are widened to whole cells, so that the event loop never handles
+ * more runs than the generations can store. Errors: GUEST_STATE_INVALID.
+ */
 export function dirtyExtentsOf(log: Buffer, ramBytes: number, diskBytes: number): ExtentRun[] {
   const [ramWords, diskWords] = [ramBytes / bytesPerWord, diskBytes / bytesPerWord];
+  const extents = diskWords / wordsPerExtent;
+  const cellExtents = cellExtentsOf(extents);
   const runs: [number, number][] = [];
   const add = (word: number, count: number): void => {
-    const [from, until] = [Math.max(word - ramWords, 0), word + count - ramWords];
+    const until = word + count - ramWords;
     if (until <= 0) return;
     if (until > diskWords) throw sizeMismatch();
-    const [first, end] = [Math.floor(from / wordsPerExtent), Math.ceil(until / wordsPerExtent)];
+    const unit = runs.length < bounds.diskStampsExact ? 1 : cellExtents;
+    const first = unit * Math.floor(Math.max(word - ramWords, 0) / wordsPerExtent / unit);
+    const end = Math.min(unit * Math.ceil(until / wordsPerExtent / unit), extents);
     const last = runs.at(-1);
     if (last !== undefined && first >= last[0] && first <= last[0] + last[1])
       last[1] = Math.max(last[1], end - last[0]);
