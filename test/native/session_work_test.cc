@@ -1,9 +1,6 @@
 // The data plane's thread also renews the lease, so no step of a resync may grow with the disks or
 // with the number of changes. Work is counted in heap blocks, of which a set of pages needs up to
 // two for each 128 MiB that it touches.
-#include <fcntl.h>
-#include <unistd.h>
-
 #include <algorithm>
 #include <array>
 #include <cstdlib>
@@ -12,7 +9,6 @@
 #include <string>
 #include <vector>
 
-#include "os/check.h"
 #include "pages/disk_image.h"
 #include "pages/page_set_layout.h"
 #include "plane/transfer/transfer_parts.h"
@@ -21,10 +17,12 @@
 
 namespace {
 thread_local size_t heap_operations = 0;
+thread_local size_t largest_block_bytes = 0;
 }  // namespace
 
 [[gnu::noinline]] void* operator new(size_t bytes) {
   ++heap_operations;
+  largest_block_bytes = std::max(largest_block_bytes, bytes);
   void* block = std::malloc(bytes == 0 ? 1 : bytes);
   if (block == nullptr) std::abort();
   return block;
@@ -54,10 +52,12 @@ constexpr size_t kLastChange = kDiskPages - kSetChunkPages;
 // Two planes with sparse disks, which differ in the last of the pages that the tests report.
 class Resync : public Pair {
  public:
-  Resync() : Pair(64 << 10, 3, true) {
+  explicit Resync(size_t ram_pages = kRamPages)
+      : Pair(64 << 10, 3, true), options(SessionOf(ram_pages * kPageBytes)) {
     CHECK(Lead());
     for (PeerId i = 0; i < 2; ++i) {
-      CHECK(WriteFile(Path("ram", i), std::vector<std::byte>(kRamPages * kPageBytes)).ok());
+      CHECK(WriteFile(Path("ram", i), {}).ok());
+      std::filesystem::resize_file(Path("ram", i), options.ram_bytes);
       CHECK(WriteFile(Path("disk", i), {}).ok());
       std::filesystem::resize_file(Path("disk", i), kDiskPages * kPageBytes);
       CHECK(DiskImage::Open(Path("disk", i), &disks_[i]).ok());
@@ -115,6 +115,14 @@ class Resync : public Pair {
     }
   }
 
+  // QEMU's dirty log on the source has these pages.
+  void Collect(const PageSet& written) {
+    std::vector<std::byte> log;
+    written.AppendTo(&log, SetFormat::kRuns);
+    CHECK(WriteFile(Path("dirty", 0), log).ok());
+    Step([&] { sessions(0).Collected(kSession, Path("dirty", 0)); });
+  }
+
   // `writer` has changed the page. One round must repair it, in bounded steps.
   void CheckRound(RoundPages pages, PeerId writer) {
     CHECK(disks_[writer].Write(kLastChange, std::vector(kPageBytes, std::byte{1})).ok());
@@ -131,7 +139,7 @@ class Resync : public Pair {
     CHECK(most_ <= kStepOperationsMost);
   }
 
-  TransferOptions options = SessionOf(kRamPages * kPageBytes);
+  TransferOptions options;
 
  private:
   Folder folder_;
@@ -175,11 +183,7 @@ TEST(a_round_waits_for_a_large_dirty_log_that_is_taken_in_bounded_steps) {
     PageSet written(kRamPages + kDiskPages);
     for (size_t page = 0; page < kDiskPages; page += kSetChunkPages)
       written.SetRun({kRamPages + page, scattered ? 1 : kSetChunkPages});
-    std::vector<std::byte> log;
-    written.AppendTo(&log, SetFormat::kRuns);
-    const std::string path = resync.Path("dirty", 0);
-    REQUIRE(WriteFile(path, log).ok());
-    resync.Step([&] { resync.sessions(0).Collected(kSession, path); });
+    resync.Collect(written);
     resync.CheckRound(RoundPages::kPending, 0);
   }
 }
@@ -198,6 +202,26 @@ TEST(changes_since_an_old_epoch_are_found_in_bounded_steps) {
     resync.Open();
     rebase(0);
     resync.CheckRound(RoundPages::kSinceBase, writer);
+  }
+}
+
+TEST(the_digests_of_a_large_round_get_their_memory_on_another_thread) {
+  constexpr size_t kPages = 2 * kCopiedPagesMost;
+  Resync resync(kPages);
+  resync.Open();
+  SessionLane& source = resync.sessions(0).Of(kSession);
+  source.Round(kSession, 1, RoundPages::kResident, false);
+  resync.StepUntil(0, PlaneEvent::Kind::kTransferRound);
+  resync.member[0].plane->events().clear();
+  PageSet written(kPages + kDiskPages);
+  written.SetRun({0, kPages});
+  resync.Collect(written);
+  largest_block_bytes = 0;
+  source.Round(kSession, 2, RoundPages::kPending, false);
+  CHECK(largest_block_bytes < kPages * sizeof(Digest));
+  resync.StepUntil(0, PlaneEvent::Kind::kTransferRound);
+  for (const PlaneEvent& event : resync.member[0].plane->events()) {
+    if (event.kind == PlaneEvent::Kind::kTransferRound) CHECK(event.numbers[0] == kPages);
   }
 }
 

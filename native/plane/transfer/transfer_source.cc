@@ -118,9 +118,10 @@ class Source final : public TransferSource {
     }
     record_ = {first ? 1U : 0U, all ? 1U : 0U, final ? 1U : 0U};
     if (final && !first && which == RoundPages::kPending && StartCopy()) return;
-    if (!all && (!first || all_known)) return Begin();
     // Only now are changes noted. A page that the guest has touched for the first time before is
     // known from nowhere else.
+    scans_ = all || (first && !all_known);
+    if (!scans_ && looked_at_.Count() <= kCopiedPagesMost) return Begin();
     step_ = Step::kScan;
     aside_does_ = aside_->Do([this] { failure_ = Scan(); });
   }
@@ -164,7 +165,7 @@ class Source final : public TransferSource {
   enum class Step : uint8_t {
     kIdle,
     kCopy,     // of the last round's pages
-    kScan,     // for the pages that are not empty
+    kScan,     // for the pages that are not empty; a large round gets its buffers
     kAsk,      // the set goes out; both digest
     kPiece,    // a piece of the answer is read
     kAnswer,   // the target's set and digests are here, and are read
@@ -226,19 +227,23 @@ class Source final : public TransferSource {
 
   // Aside. What the guest touches meanwhile is noted by then (Changed).
   Status Scan() {
-    if (Status s = memory_.ResidentPages(&found_); !s.ok()) return s;
+    if (Status s = scans_ ? memory_.ResidentPages(&found_) : Ok(); !s.ok()) return s;
     if (record_.resident != 0) looked_at_ = found_;
     own_.resize(looked_at_.Count());
+    MakeQuestion();
     return Ok();
+  }
+
+  void MakeQuestion() {
+    Append(&question_, std::as_bytes(std::span(&record_, 1)));
+    looked_at_.AppendTo(&question_, options_.set_format);
+    AppendWritten(&question_);
   }
 
   void Begin() {
     StartDigests();
-    std::vector<std::byte> payload(sizeof record_);
-    std::memcpy(payload.data(), &record_, sizeof record_);
-    looked_at_.AppendTo(&payload, options_.set_format);
-    AppendWritten(&payload);
-    outgoing_ = std::move(payload);
+    if (question_.empty()) MakeQuestion();
+    outgoing_ = std::exchange(question_, {});
     outgoing_kind_ = InboxKind::kPages;
     figures_.overhead = outgoing_.size();
     step_ = Step::kAsk;
@@ -385,8 +390,8 @@ class Source final : public TransferSource {
     ++*done;
     if (!failure_.ok()) return std::exchange(failure_, Ok());
     if (step_ == Step::kScan) {
-      resident_.Unite(found_);
-      resident_known_ = true;
+      if (scans_) resident_.Unite(found_);
+      resident_known_ = resident_known_ || scans_;
       Begin();
     } else if (step_ == Step::kPiece) {
       AskForNextPiece();
@@ -588,7 +593,9 @@ class Source final : public TransferSource {
   PagesRecord record_{};
   // What is done aside: it has these until its ticket is done.
   AsideTicket aside_does_;
-  PageSet found_;  // not empty; that differ
+  PageSet found_;                    // not empty; that differ
+  bool scans_ = false;               // the round looks for the pages that are not empty
+  std::vector<std::byte> question_;  // of the round, until it begins
   Status failure_;
   size_t answer_bytes_ = 0;
   std::vector<std::byte> pieces_;  // of the answer, so far
