@@ -64,6 +64,50 @@ export function changesSince(
   return { extents: byDisk(changed, sizes), history: point.export(0) };
 }
 
+/** The same history for disks that have grown to `sizes`, by zeros. */
+export function resizedHistory(history: DiskHistory, sizes: readonly number[]): DiskHistory {
+  return generationsOf(history, sizes).export(0);
+}
+
+/**
+ * For each disk, the extents in which two states may differ; null: in any. `sizes` are at least those of both, and
+ * each reads as zeros beyond its own.
+ */
+export function extentsBetween(
+  one: DiskHistory,
+  other: DiskHistory,
+  sizes: readonly number[],
+): ExtentRun[][] | null {
+  const common = commonGeneration(one.lineage, other.lineage);
+  if (common === 0) return null;
+  const changed = [one, other].flatMap((history) => generationsOf(history, sizes).changedSince(common));
+  return byDisk(mergeRuns(changed), sizes);
+}
+
+/**
+ * The history of disks that were made equal to a point. They get a generation of their own, on the new branch `id`:
+ * the point may have writes beyond its last generation, and the numbers after that one belong to other contents.
+ */
+export function historyFrom(point: DiskHistory, sizes: readonly number[], id: number): DiskHistory {
+  const generations = generationsOf(point, sizes);
+  generations.advance(id);
+  return generations.export(0);
+}
+
+/** The last generation, if the disks have not changed since. Disks with the same one are equal. */
+export function exactGeneration({ lineage, runs }: DiskHistory): string | null {
+  const [id, , last] = lineage.at(-1) ?? [];
+  return last === undefined || runs.some(([, , stamp]) => stamp > last) ? null : `${id}/${last}`;
+}
+
+function generationsOf(history: DiskHistory, sizes: readonly number[]): DiskGenerations {
+  const generations = new DiskGenerations(history.sizes);
+  generations.adopt(history);
+  for (const [disk, size] of sizes.entries())
+    if (size > history.sizes[disk]!) generations.grow(disk, size, true);
+  return generations;
+}
+
 function mergeRuns(runs: readonly ExtentRun[]): ExtentRun[] {
   const result: [number, number][] = [];
   for (const [first, count] of runs.toSorted((a, b) => a[0] - b[0])) {

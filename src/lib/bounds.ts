@@ -210,6 +210,22 @@ export const defaultBounds = {
   diskSerialMaxChars: 20,
   /** A replaced image that begins with so many zeros is blank. */
   diskBlankBytes: 64 * 1024 * 1024,
+  /** A revert or an update of a standby sends a host this much at a time. */
+  diskUpdateBatchBytes: 8 * 1024 * 1024,
+  /** The room that it needs beyond its data, for its records and for what the guest writes until it is off. */
+  diskUpdateSlackBytes: 32 * 1024 * 1024,
+  /** It gives up a host that takes longer for a step, or applies its writes more slowly. */
+  diskSessionCallMs: 300_000,
+  diskUpdateMinBytesPerMs: 1024,
+  /** A host gives up a command that is silent for so long, and starts its replica again. */
+  diskSessionSilenceMs: 60_000,
+  /** A snapshot into the VM's own directory is aborted when less is free there. */
+  ownRepositoryReserveBytes: 512 * 1024 * 1024,
+  /** A snapshot or a revert waits so long for a scheduled backup that is running. */
+  scheduledBackupWaitMs: 600_000,
+  /** How often a standby looks for a new point, and how soon it repeats an update that has failed. */
+  standbyPollMs: 5_000,
+  standbyRetryMs: 30_000,
   /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
   /** A freeze waits so long for an agent that has never responded to this host. */

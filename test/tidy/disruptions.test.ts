@@ -74,7 +74,11 @@ const usesInHandlers = [
 const authors: readonly (readonly [pattern: RegExp, modules: readonly string[]])[] = [
   [/propose\(\s*entryKinds\.vmBoot/, ['engine/vm/boots']],
   [/\{\s*halt(: '|: state| \})/, ['engine/vm/power']],
-  [/write\(\{[^}]*content: '(outdated|partial|empty)'/, ['engine/vm/disk-record']],
+  // An update of stopped disks marks only those that are revoked already.
+  [
+    /write\(\{[^}]*content: '(outdated|partial|empty)'/,
+    ['engine/vm/disk-record', 'adapters/disks/disk-update'],
+  ],
   // A trial's QEMU has no guest.
   [
     /'(system_powerdown|system_reset|quit|falcon-freeze)'/,

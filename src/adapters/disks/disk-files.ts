@@ -35,6 +35,7 @@ import { isEdited } from './fingerprint.js';
 import type { OrphanWrites } from './fingerprint.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
+import { finishUpdate, removeUpdate } from './redo-log.js';
 
 /** With the names of the disks that it is about. */
 type KeptNote = DiskNote & { readonly names: readonly string[] };
@@ -74,6 +75,14 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
 /** null: the node has never run. Errors: CONFIG_UNREADABLE. */
 export function readNote(directory: string): KeptNote | null {
   return readRecord(join(directory, noteName), isNote);
+}
+
+/** Finishes an update of the stopped disks that a crash has interrupted. Errors: DISK_FAILED, CONFIG_UNREADABLE. */
+function noteAfterUpdate(directory: string, disks: readonly DiskPlace[]): KeptNote | null {
+  const note = readNote(directory);
+  return note === null || finishUpdate(directory, disks, note.levelAt)
+    ? note
+    : { ...note, content: 'partial' };
 }
 
 /** The disks that the node had when it ran last. Errors: CONFIG_UNREADABLE. */
@@ -146,7 +155,7 @@ export class DiskNoteFile implements DiskNotes {
     this.path = join(directory, noteName);
     this.disks = disks;
     this.names = disks.map(({ name }) => name);
-    const known = readNote(directory);
+    const known = noteAfterUpdate(directory, disks);
     const missing = disks.filter(({ path }) => !existsSync(path));
     // On a first start an image that holds something has been put there.
     const filled = disks.some((disk) => !missing.includes(disk) && !beginsEmpty(disk.path));
@@ -194,6 +203,7 @@ export class DiskNoteFile implements DiskNotes {
     removeJournal(disks);
     this.sealed = whole && journal === null ? history : null;
     this.store({ ...this.current, names: this.names });
+    removeUpdate(directory, disks);
     for (const disk of missing) makeImage(disk);
     for (const disk of disks) {
       mkdirSync(dirname(disk.beside), { recursive: true, mode: 0o700 });

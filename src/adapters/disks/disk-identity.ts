@@ -107,9 +107,12 @@ export class DiskIdentity {
 
   /** Errors: DISK_FAILED. */
   seal({ levelAt }: DiskNote, history: DiskHistory): Promise<void> {
-    return this.writes.run(() =>
-      this.write({ levelAt, digest: digestOfNewest(this.disks, history), history }),
-    );
+    return this.writes.run(() => this.sealNow(levelAt, history));
+  }
+
+  /** As `seal`, while no replica runs. Errors: DISK_FAILED. */
+  sealNow(levelAt: number, history: DiskHistory): void {
+    this.write({ levelAt, digest: digestOfNewest(this.disks, history), history });
   }
 
   /**

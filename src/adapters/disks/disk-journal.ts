@@ -33,7 +33,7 @@ export function readJournal(firstDisk: DiskPlace): JournalRecord | null {
 /** Idempotent, and durable when it returns. Errors: DISK_FAILED. */
 export function replayWrites(
   disk: Pick<DiskPlace, 'path'>,
-  writes: readonly PageWrite[],
+  writes: Iterable<PageWrite>,
   beforeWrite: () => void,
 ): void {
   withFile(disk.path, 'r+', (file) => {

@@ -6,9 +6,10 @@ import type { DiskHistory } from '../../wire/disk-history.js';
 import { beginsEmpty, readNote } from './disk-files.js';
 import { DiskIdentity } from './disk-identity.js';
 import { readJournal } from './disk-journal.js';
+import { hasUnfinishedUpdate } from './redo-log.js';
 
 export interface StoppedDisks {
-  /** As its next start would find it. A journal that is still to be replayed makes it `partial`. */
+  /** As its next start would find it. A journal or an update that is still to be replayed makes it `partial`. */
   readonly content: DiskContent;
   /** null: they may have changed since a clean stop. */
   readonly history: DiskHistory | null;
@@ -23,7 +24,8 @@ export function examineStopped(directory: string, disks: readonly DiskPlace[]): 
   if (note === null)
     return { content: disks.every(({ path }) => beginsEmpty(path)) ? 'empty' : 'whole', history: null };
   if (note.content !== 'whole') return { content: note.content, history: null };
-  if (readJournal(first) !== null) return { content: 'partial', history: null };
+  if (readJournal(first) !== null || hasUnfinishedUpdate(directory))
+    return { content: 'partial', history: null };
   const { change, history } = new DiskIdentity(directory, disks).examine(note, { untilMs: Infinity });
   return { content: change === null ? 'whole' : 'outdated', history };
 }

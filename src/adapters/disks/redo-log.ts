@@ -1,0 +1,226 @@
+/**
+ * Changes the stopped disks of a member atomically. The writes go to a redo log beside each image, and
+ * `disk-update.json` commits them. While that record exists, whoever opens the disks next replays the logs first. So a
+ * crash leaves the old disks or the new ones.
+ */
+import { createHash } from 'node:crypto';
+import {
+  appendFileSync,
+  closeSync,
+  existsSync,
+  fstatSync,
+  fsyncSync,
+  openSync,
+  readSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+} from 'node:fs';
+import { dirname, join } from 'node:path';
+
+import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { readRecord, replaceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
+import { isDiskHistory } from '../../wire/disk-history.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
+import { DiskIdentity } from './disk-identity.js';
+import { replayWrites } from './disk-journal.js';
+import type { PageWrite } from './disk-journal.js';
+import { fileId, takeFingerprint, withImage } from './fingerprint.js';
+
+interface UpdateRecord {
+  /** The identities of the node's directory and of the images, as in `disk-identity.json`. */
+  readonly directory: string;
+  /** `log`: the SHA-256 of the image's redo log; null: it has none. */
+  readonly images: readonly { readonly name: string; readonly id: string; readonly log: string | null }[];
+  readonly hasVariables: boolean;
+  /** Of the disks after the replay. */
+  readonly history: DiskHistory;
+}
+
+/** u64 offset, u32 length, u32 1 for zeros. The data follows. */
+const headerBytes = 16;
+const zeros = Buffer.alloc(mebibyte);
+
+const recordOf = (directory: string): string => join(directory, 'disk-update.json');
+const logOf = ({ beside }: DiskPlace): string => `${beside}.redo`;
+const variablesOf = (directory: string): string => join(directory, uefiVariablesName);
+const stagedVariablesOf = (directory: string): string => `${variablesOf(directory)}.new`;
+
+/** Errors: those of the file system. */
+export function appendWrites(disk: DiskPlace, writes: readonly PageWrite[]): void {
+  const parts = writes.flatMap((write) => {
+    const header = Buffer.alloc(headerBytes);
+    header.writeBigUInt64LE(BigInt(write.offset), 0);
+    header.writeUInt32LE('content' in write ? write.content.length : write.zeros, 8);
+    header.writeUInt32LE(Number('zeros' in write), 12);
+    return 'content' in write ? [header, write.content] : [header];
+  });
+  appendFileSync(logOf(disk), Buffer.concat(parts), { mode: 0o600 });
+}
+
+/**
+ * Allocates the blocks that the logs will fill, so that a full volume fails before the commit. The contents stay, but
+ * the images' times change, so a record makes the next start seal them again with their `history`.
+ */
+export function reserveBlocks(directory: string, disks: readonly DiskPlace[], history: DiskHistory): void {
+  storeRecord(directory, disks, { history, hasVariables: false }, () => null);
+  for (const [index, disk] of disks.entries()) {
+    grow(disk, history.sizes[index]);
+    if (existsSync(logOf(disk))) replayWrites(disk, possibleHoles(disk), () => undefined);
+  }
+}
+
+/** The commit. `variables`: the UEFI variables; null: the VM has none. Errors: those of the file system. */
+export function commitLogs(
+  directory: string,
+  disks: readonly DiskPlace[],
+  history: DiskHistory,
+  variables: Uint8Array | null,
+): void {
+  if (variables !== null) writeForced(stagedVariablesOf(directory), variables, 'w');
+  for (const log of disks.map(logOf).filter((path) => existsSync(path))) {
+    withImage(log, fsyncSync);
+    syncDirectory(dirname(log));
+  }
+  syncDirectory(directory);
+  storeRecord(directory, disks, { history, hasVariables: variables !== null }, digestOfLog);
+}
+
+export function hasUnfinishedUpdate(directory: string): boolean {
+  return existsSync(recordOf(directory));
+}
+
+/**
+ * Replays what was committed, if anything, and seals the images with their new history. It is idempotent. Returns false
+ * if a log is damaged: the disks are then inconsistent. `levelAt`: that of the member's note.
+ * Errors: DISK_FAILED, CONFIG_UNREADABLE, those of the file system.
+ */
+export function finishUpdate(directory: string, disks: readonly DiskPlace[], levelAt: number): boolean {
+  const record = readRecord(recordOf(directory), isUpdateRecord);
+  if (record === null) return true;
+  const isMoved = record.directory !== fileId(statSync(directory, { bigint: true }));
+  const kept = record.images.flatMap(({ name, id, log }, index) => {
+    const disk = disks.find((one) => one.name === name && existsSync(one.path));
+    return disk !== undefined && (isMoved || takeFingerprint(disk).id === id) ? [{ disk, log, index }] : [];
+  });
+  if (kept.some(({ disk, log }) => log !== null && digestOfLog(disk) !== log)) return false;
+  for (const { disk, log, index } of kept) {
+    grow(disk, record.history.sizes[index]);
+    if (log !== null) replayWrites(disk, withHolesJoined(readLog(disk)), () => undefined);
+  }
+  if (record.hasVariables && existsSync(stagedVariablesOf(directory)))
+    renameSync(stagedVariablesOf(directory), variablesOf(directory));
+  // An image that was lost or replaced meanwhile gets no seal, so that the identity check reports it.
+  if (kept.length === record.images.length) {
+    const images = kept.map(({ disk }) => disk);
+    new DiskIdentity(directory, images).sealNow(levelAt, record.history);
+  }
+  return true;
+}
+
+/** After `finishUpdate`, or for logs that were never committed. Errors: those of the file system. */
+export function removeUpdate(directory: string, disks: readonly DiskPlace[]): void {
+  if (hasUnfinishedUpdate(directory)) {
+    rmSync(recordOf(directory));
+    syncDirectory(directory);
+  }
+  for (const path of [...disks.map(logOf), stagedVariablesOf(directory)]) rmSync(path, { force: true });
+}
+
+function storeRecord(
+  directory: string,
+  disks: readonly DiskPlace[],
+  result: Pick<UpdateRecord, 'history' | 'hasVariables'>,
+  logDigest: (disk: DiskPlace) => string | null,
+): void {
+  const record: UpdateRecord = {
+    directory: fileId(statSync(directory, { bigint: true })),
+    images: disks.map((disk) => ({ name: disk.name, id: takeFingerprint(disk).id, log: logDigest(disk) })),
+    ...result,
+  };
+  replaceFile(recordOf(directory), `${JSON.stringify(record)}\n`);
+}
+
+function grow({ path }: DiskPlace, sizeMiB = 0): void {
+  const status = statSync(path);
+  if (status.isFile() && status.size < sizeMiB * mebibyte) truncateSync(path, sizeMiB * mebibyte);
+}
+
+/** null: there is no log. */
+function digestOfLog(disk: DiskPlace): string | null {
+  if (!existsSync(logOf(disk))) return null;
+  return withImage(logOf(disk), (file) => {
+    const [hash, chunk] = [createHash('sha256'), Buffer.allocUnsafe(mebibyte)];
+    for (let count = readSync(file, chunk); count > 0; count = readSync(file, chunk))
+      hash.update(chunk.subarray(0, count));
+    return hash.digest('hex');
+  });
+}
+
+function* readLog(disk: DiskPlace): Generator<PageWrite> {
+  const file = openSync(logOf(disk), 'r');
+  try {
+    for (let at = 0, end = fstatSync(file).size; at < end;) {
+      const header = readPadded(file, at, headerBytes);
+      const [offset, length] = [Number(header.readBigUInt64LE(0)), header.readUInt32LE(8)];
+      const isZeros = header.readUInt32LE(12) === 1;
+      yield isZeros
+        ? { offset, zeros: length }
+        : { offset, content: readPadded(file, at + headerBytes, length) };
+      at += headerBytes + (isZeros ? 0 : length);
+    }
+  } finally {
+    closeSync(file);
+  }
+}
+
+/** The image's present bytes, wherever the log has data and the image may have a hole. */
+function* possibleHoles(disk: DiskPlace): Generator<PageWrite> {
+  const [image, blockBytes] = [openSync(disk.path, 'r'), 4096];
+  try {
+    for (const write of readLog(disk)) {
+      if (!('content' in write)) continue;
+      const present = readPadded(image, write.offset, write.content.length);
+      const blocks = Array.from({ length: Math.ceil(present.length / blockBytes) }, (_, index) =>
+        present.subarray(index * blockBytes, (index + 1) * blockBytes),
+      );
+      if (blocks.some((block) => block.equals(zeros.subarray(0, block.length))))
+        yield { offset: write.offset, content: present };
+    }
+  } finally {
+    closeSync(image);
+  }
+}
+
+/** Punching a hole takes a process. So neighbouring ranges of zeros are joined, and short ones are written. */
+export function* withHolesJoined(writes: Iterable<PageWrite>): Generator<PageWrite> {
+  let hole = { offset: 0, zeros: 0 };
+  const ended = (): PageWrite[] => {
+    if (hole.zeros === 0) return [];
+    return [hole.zeros < mebibyte ? { offset: hole.offset, content: zeros.subarray(0, hole.zeros) } : hole];
+  };
+  for (const write of writes) {
+    if ('content' in write) yield write;
+    else if (write.offset === hole.offset + hole.zeros) hole = { ...hole, zeros: hole.zeros + write.zeros };
+    else {
+      yield* ended();
+      hole = write;
+    }
+  }
+  yield* ended();
+}
+
+/** Beyond the file's end it reads zeros. */
+export function readPadded(file: number, offset: number, length: number): Buffer {
+  const bytes = Buffer.alloc(length);
+  for (let done = 0, count = -1; done < length && count !== 0; done += count)
+    count = readSync(file, bytes, done, length - done, offset + done);
+  return bytes;
+}
+
+function isUpdateRecord(value: unknown): value is UpdateRecord {
+  const { directory, images, history } = (value ?? {}) as Partial<UpdateRecord>;
+  return typeof directory === 'string' && Array.isArray(images) && isDiskHistory(history);
+}
