@@ -32,11 +32,11 @@ export function isVolume(path: string): boolean {
 }
 
 /** Mounts a new ext4 with the directory's contents over it. Its image is made below `store`, and returned. */
-export function mountVolume(path: string, store: string): string {
+export function mountVolume(path: string, store: string, bytes = volumeBytes): string {
   mkdirSync(path, { recursive: true, mode: 0o700 });
   const image = join(mkdtempSync(join(store, 'volume-')), 'image');
   writeFileSync(image, '');
-  truncateSync(image, volumeBytes);
+  truncateSync(image, bytes);
   // Without blocks that are reserved for root, which everything here runs as.
   execFileSync('mkfs.ext4', ['-q', '-m', '0', '-b', String(blockBytes), '-d', path, image]);
   mountImage(image, path);

@@ -47,6 +47,8 @@ const tasks: Readonly<Record<string, Modules>> = {
     reload: () => import('./commands/reload.js'),
   },
   'Back up and restore': {
+    snapshot: () => import('./commands/snapshot.js'),
+    revert: () => import('./commands/snapshot.js'),
     backup: () => import('./commands/backup.js'),
     schedule: () => import('./commands/schedule.js'),
     'points list': () => import('./commands/points.js'),

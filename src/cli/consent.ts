@@ -16,16 +16,17 @@ export async function askToType(
   if (!process.stdin.isTTY)
     throw new FalconError('USAGE', '--yes is missing, and there is no terminal to ask on');
   output.say(`${purpose}, type ${wanted}:`);
-  const lines = createInterface({ input: process.stdin });
-  const closed = new Promise<string>((resolve) => lines.once('close', () => resolve('')));
-  const answer = await Promise.race([lines.question(''), closed]);
-  lines.close();
-  if (answer.trim() !== wanted) throw new FalconError('INTERRUPTED', declined);
+  if ((await readAnswer()) !== wanted) throw new FalconError('INTERRUPTED', declined);
 }
 
 /** For a terminal. Anything but a yes is a no, also a signal that the command catches. */
 export async function askYesOrNo(question: string, output: Output): Promise<boolean> {
   output.say(`${question} [y/N]`);
+  return /^y(es)?$/i.test(await readAnswer());
+}
+
+/** Empty after a signal. */
+async function readAnswer(): Promise<string> {
   const lines = createInterface({ input: process.stdin });
   const close = (): void => lines.close();
   const closed = new Promise<string>((resolve) => lines.once('close', () => resolve('')));
@@ -33,5 +34,5 @@ export async function askYesOrNo(question: string, output: Output): Promise<bool
   const answer = await Promise.race([lines.question(''), closed]);
   process.off('SIGINT', close).off('SIGTERM', close);
   close();
-  return /^y(es)?$/i.test(answer.trim());
+  return answer.trim();
 }

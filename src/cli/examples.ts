@@ -31,6 +31,8 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   'disk remove': ['falcon disk remove shop --disk disk1'],
   reload: ['falcon reload shop'],
+  snapshot: ['falcon snapshot shop before-upgrade'],
+  revert: ['falcon revert shop before-upgrade', 'falcon revert shop 2h --check'],
   backup: ['falcon backup shop --repository /srv/backups/shop'],
   'points list': ['falcon points list /srv/backups/shop'],
   restore: ['falcon restore shop2 /srv/backups/shop --host root@h1 --host root@h2 --host root@h3'],

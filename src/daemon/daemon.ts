@@ -5,6 +5,7 @@ import type { Logger } from 'pino';
 
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
+import { refuseStandbyStart } from '../api/directory/standby.js';
 import { convertEvent } from '../adapters/addon/native-plane.js';
 import { claimCluster } from '../api/host/claim.js';
 import { stopOrder } from '../api/host/lifecycle.js';
@@ -107,6 +108,7 @@ function lockNode(given: Cluster, node: NodeConfig): Lock {
   mkdirSync(paths.directory, { recursive: true, mode: 0o700 });
   const lock = takeLock(paths.lock);
   if (lock === null) throw new FalconError('ALREADY_RUNNING', `another daemon has ${paths.directory}`);
+  refuseStandbyStart(paths.directory);
   claimCluster(given);
   return lock;
 }

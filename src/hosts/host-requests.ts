@@ -25,7 +25,7 @@ import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Finding } from '../lib/finding.js';
-import type { Build, DaemonFate, MoveTrial, NotedDisks } from './host.js';
+import type { Build, DaemonFate, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import type { Leftovers } from './leftovers.js';
 import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
@@ -148,6 +148,13 @@ export const hostRequests = {
     description: "Report what the replica has noted of the VM's disks. Its daemon need not run.",
     params: ofReplica,
     result: returns<NotedDisks>('`{running, content, servedView, count, server}`'),
+    refusal,
+  },
+  targets: {
+    description:
+      'Report the backup schedule that the replica has stored, and the repository that it follows as a standby.',
+    params: ofReplica,
+    result: returns<StoredTargets>('`{schedule, standby}`'),
     refusal,
   },
   destroy: {

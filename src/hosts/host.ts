@@ -7,6 +7,8 @@ import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js'
 import type { EventRecord } from '../api/admin/events.js';
 import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
+import type { StandbyRecord } from '../api/directory/standby.js';
+import type { storedRecord } from '../api/directory/stored-record.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
@@ -44,6 +46,12 @@ export interface MoveTrial {
   readonly disks: readonly MovedDisk[];
   /** Of a trial start with the new place. */
   readonly findings: readonly Finding[];
+}
+
+/** What a member has stored of its repositories. */
+export interface StoredTargets {
+  readonly standby: StandbyRecord | null;
+  readonly schedule?: ReturnType<typeof storedRecord>['schedule'];
 }
 
 /** A build of Falcon. */
@@ -89,6 +97,8 @@ export interface Host {
   clearArchive(): Promise<boolean>;
   /** Errors: METHOD_UNKNOWN from an older release. */
   disks(): Promise<NotedDisks>;
+  /** Its daemon need not run. Errors: METHOD_UNKNOWN from an older release. */
+  targets(): Promise<StoredTargets>;
   /**
    * `remove`: stops the replica, removes the host's part of the cluster, and returns the paths that stay. `check` changes
    * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone; METHOD_UNKNOWN from an older release.

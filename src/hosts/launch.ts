@@ -18,6 +18,7 @@ import { fetchStatus } from '../api/admin/client.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import { loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
+import { refuseStandbyStart } from '../api/directory/standby.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { explainingLine, startRecord } from '../api/host/last-words.js';
 import {
@@ -82,6 +83,7 @@ export async function launch(
   const lock = await waitForLock(place, interrupt);
   try {
     await refuseSecondStart(place, nodes);
+    for (const { name } of nodes) refuseStandbyStart(nodePaths(place.directory, name).directory);
     // Here and not by each daemon, which has to answer soon.
     const { vm } = place.config;
     if (vm.kind === 'qemu' && nodes.some((node) => node.vm)) guestFiles(vm, true);

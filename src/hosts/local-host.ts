@@ -41,6 +41,8 @@ import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import { secretState, takeSecretStep } from '../api/directory/secret.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import { needsOf, storedOrder } from '../api/directory/shape-needs.js';
+import { refuseStandbyStart, standbyRecord } from '../api/directory/standby.js';
+import { storedRecord } from '../api/directory/stored-record.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf, timeoutOf } from '../api/config/timeouts.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
@@ -53,7 +55,7 @@ import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
 import { DiskMove } from './disk-move.js';
-import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks } from './host.js';
+import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import { noNeeds } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
@@ -152,6 +154,7 @@ export class LocalHost implements Host {
   private requireStartable(): void {
     if (this.place.configError !== undefined) throw this.place.configError;
     new Permit(this.place, this.node).check();
+    refuseStandbyStart(nodePaths(this.place.directory, this.node.name).directory);
   }
 
   /** Errors: START_FAILED. */
@@ -174,12 +177,13 @@ export class LocalHost implements Host {
     throw new FalconError('START_FAILED', `${this.node.name}: ${why}`);
   }
 
-  async stop(): Promise<boolean> {
+  /** `startsAtBoot`: the unit stays enabled. */
+  async stop({ startsAtBoot = false } = {}): Promise<boolean> {
     refuseElsewhere(this.place);
     const { running } = await this.fate();
     // Asked by its socket it does not hand over first: that was done before, or all are stopped.
     await stopDaemons(this.place, [this.node], stopOrder, this.say);
-    this.unit?.stop();
+    this.unit?.stop(startsAtBoot);
     if (this.node.ssh !== null) await tidyHost(this.place, this.node, stopOrder, this.say);
     return running;
   }
@@ -199,6 +203,13 @@ export class LocalHost implements Host {
       count,
       server,
     };
+  }
+
+  targets(): Promise<StoredTargets> {
+    const { directory } = nodePaths(this.place.directory, this.node.name);
+    return new Promise((resolve) =>
+      resolve({ standby: standbyRecord(directory), schedule: storedRecord(directory).schedule }),
+    );
   }
 
   async destroy(step: 'check' | 'remove'): Promise<readonly string[]> {

@@ -7,6 +7,8 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
 import { nodeNamed, openLastGood } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/admin/protocol.js';
 import type { Reply } from '../api/admin/protocol.js';
 import { dispatch } from '../api/admin/request-table.js';
@@ -15,6 +17,8 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { relayConsole } from './console-link.js';
+import { serveDiskSession } from './disk-link.js';
+import { DiskSession } from './disk-session.js';
 import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn, replicaHere } from './hosted.js';
 import { leaveHost, tidyUnit } from './leave.js';
@@ -31,6 +35,7 @@ const help = `usage: falcon-host serve               answers requests on standar
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
        falcon-host receive-disks CLUSTER  then unpacks its disk images into the node's storage
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
+       falcon-host disks CLUSTER       updates the replica's disks for falcon revert or falcon standby; on this machine: disks DIR NODE
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
        falcon-host try-start           tries the start of the replica that standard input describes, and prints the findings
@@ -98,6 +103,12 @@ async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>
   }
 }
 
+/** The replica must resume even if the command that reads this process's output has died. */
+function serveDisks(place: ClusterPlace, node: NodeConfig): Promise<void> {
+  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+  return serveDiskSession(new DiskSession(place, node, say), process.stdin, process.stdout);
+}
+
 async function main([verb, name, ...rest]: readonly string[], restricted: boolean): Promise<void> {
   if (verb === '--help' || verb === '-h') return void process.stdout.write(`${help}\n`);
   if (verb === 'restricted' && name === undefined)
@@ -105,17 +116,19 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
   if (verb === 'serve' && name === undefined)
     return serve(restricted ? restrictHandlers(allHandlers) : allHandlers).finally(() => selftest.close());
   if (verb === 'try-start' && name === undefined) return answerTrial();
-  if (verb === 'watch' && name !== undefined && rest.length === 1) {
+  if ((verb === 'watch' || verb === 'disks') && name !== undefined && rest.length === 1) {
     const place = openLastGood(name);
-    return watchTaps(place, nodeNamed(place.config, rest[0]!), false, say);
+    const node = nodeNamed(place.config, rest[0]!);
+    return verb === 'watch' ? watchTaps(place, node, false, say) : serveDisks(place, node);
   }
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster, restricted);
   if (verb === 'receive-disks') return receiveDisks(cluster);
   if (verb === 'console') return relayConsole(cluster);
-  if (verb === 'leave' || verb === 'tidy' || verb === 'watch') {
+  if (verb === 'leave' || verb === 'tidy' || verb === 'watch' || verb === 'disks') {
     const { node, ...place } = replicaHere(cluster, openLastGood);
+    if (verb === 'disks') return serveDisks(place, node);
     if (verb === 'watch') return node.vm ? watchTaps(place, node, true, say) : undefined;
     return (verb === 'leave' ? leaveHost : tidyUnit)(place, node, say);
   }

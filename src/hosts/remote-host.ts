@@ -20,7 +20,7 @@ import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import { noNeeds } from './host.js';
-import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks } from './host.js';
+import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
@@ -91,6 +91,10 @@ export class RemoteHost implements Host {
 
   disks(): Promise<NotedDisks> {
     return this.request('disks', this.replica, bounds.hostFactsMs);
+  }
+
+  targets(): Promise<StoredTargets> {
+    return this.request('targets', this.replica);
   }
 
   destroy(step: 'check' | 'remove'): Promise<readonly string[]> {

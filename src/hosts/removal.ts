@@ -17,9 +17,9 @@ import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
 /** What replicas of any release make in their directory. */
 const replicaFiles = [
-  'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse|disk-history',
+  'wal|disks|lock|(backup|disk-update)\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse|disk-history',
   'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
-  '(disks|disk-identity|remembered|cluster-record|checked-paths|handover|lan|backup-(targets|history))\\.json',
+  '(disks|disk-(identity|update)|standby|remembered|cluster-record|checked-paths|handover|lan|backup-(targets|history))\\.json',
   '(admin|vm|qmp|qemu|ready|vnc|tty|in)\\.sock',
   '(falcond|qemu)\\.pid|(falcond|qemu|console)\\.log|events\\.jsonl',
   'core\\.unused|core-\\d{8}T\\d{6}|\\.falcon-[\\w-]+',
@@ -94,7 +94,13 @@ class Removal {
     this.spared = new Set(named.filter((path) => existsSync(path)).map((path) => realpathSync(path)));
     this.images = new Set(
       places
-        .flatMap(({ path, beside }) => [path, beside, `${beside}.journal`, `${beside}.intents`])
+        .flatMap(({ path, beside }) => [
+          path,
+          beside,
+          `${beside}.journal`,
+          `${beside}.intents`,
+          `${beside}.redo`,
+        ])
         .map((path) => basename(path)),
     );
   }

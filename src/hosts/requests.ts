@@ -61,6 +61,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
   'clear-backup': (params) => hostIn(params).clearArchive(),
   disks: (params) => hostIn(params).disks(),
+  targets: (params) => hostIn(params).targets(),
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),
   'rehearse-disk-move': (params) => hostIn(params).rehearseDiskMove(params),

@@ -87,9 +87,9 @@ export class ReplicaUnit {
     this.systemctl('START_FAILED', 'restart', this.name);
   }
 
-  /** Also after the next boot of the host. Errors: STOP_FAILED. */
-  stop(): void {
-    this.systemctl('STOP_FAILED', 'disable', '--quiet', '--now', this.name);
+  /** Errors: STOP_FAILED. */
+  stop(startsAtBoot: boolean): void {
+    this.systemctl('STOP_FAILED', ...(startsAtBoot ? ['stop'] : ['disable', '--quiet', '--now']), this.name);
     says('systemctl', 'reset-failed', this.name);
     rmSync(this.environmentFile, { force: true });
   }

@@ -153,11 +153,15 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   REQUEST_TOO_LARGE: 'Send smaller [requests](api.md), and fewer at once.',
   RESOURCE_UNKNOWN: 'Check the method and the path of the request.',
   RESTART_NEEDED: 'None: systemd restarts the replica. Without systemd, run `falcon up --node`.',
+  REVERT_FAILED: 'The VM has its old disks or those of the point, never a mix. Run the same command again.',
+  REVERT_REFUSED:
+    'Nothing changed. Remove the obstacle that the detail names, or make a new VM of the point with `falcon restore`.',
   SECRET_MODE: 'Run `chmod 600 DIR/secret`.',
   SECRET_WRONG: 'Copy `secret` from another host of the same cluster.',
   SETTINGS_DIFFER: 'Give the named field the same value on all hosts ([configuration](../configuration.md)).',
   SHM_BUSY: 'Another daemon runs as this member. Stop it with `falcon down --node`.',
   SHM_OPEN: 'Check that `/dev/shm` is mounted, writable and has room.',
+  STANDBY_REFUSED: 'Nothing changed. The detail names the next step.',
   START_FAILED:
     "Fix the cause in the detail or in the daemon's log, and run `falcon up` again. `falcon doctor` checks the hosts.",
   START_REFUSED: "Let the fleet's manager start the VM, or release the VM with `falcon vm remove`.",

@@ -33,9 +33,10 @@ async function expectSameBoot(t: Test, site: Site): Promise<void> {
   t.equal(await site.shell('echo $kept'), 'in-memory', 'the same boot answers, over the same connection');
 }
 
+const readStored = `${tpm} nvread -C o -s 3 1; tail -c 4 ${variable}; dd if=/dev/vda bs=512 skip=131000 count=1 status=none | head -c 4`;
+
 async function expectStored(t: Test, site: Site): Promise<void> {
-  const read = `${tpm} nvread -C o -s 3 1; tail -c 4 ${variable}; dd if=/dev/vda bs=512 skip=131000 count=1 status=none | head -c 4`;
-  t.equal(await site.shell(read), 'tpmuefidisk', 'the TPM, the UEFI variables and the disk are whole');
+  t.equal(await site.shell(readStored), 'tpmuefidisk', 'the TPM, the UEFI variables and the disk are whole');
 }
 
 const steps: Record<string, Step> = {
@@ -189,6 +190,36 @@ const steps: Record<string, Step> = {
       site.on('h3', `grep -rlF '${text}' /var/lib/falcon || true`);
     t.not(await stored('root@h1'), '', "this searches the witness's files");
     t.equal(await stored('echo $kept'), '', 'none has what the client sent');
+  },
+
+  async 'a snapshot, a mistake and a revert'(t, site) {
+    // Linux makes such variables immutable, so the mistake adds one.
+    const stray = variable.replace('Falcon', 'Stray');
+    t.match(
+      await site.on('h1', 'falcon snapshot shop before-upgrade'),
+      /^before-upgrade adds .* to \/\S+\/snapshots/m,
+    );
+    await expectSameBoot(t, site);
+    t.match(await site.on('h3', 'falcon health shop'), /^PROTECTED/);
+    await site.shell(`printf bad | ${tpm} nvwrite -C o -i - 1; printf '\\7\\0\\0\\0oops' >${stray}
+      printf gone | dd ${sector} conv=sync,fsync`);
+    t.equal(await site.shell(`${readStored}; tail -c 4 ${stray}`), 'baduefigoneoops');
+    t.match(await site.on('h1', 'falcon revert shop before-upgrade --yes'), /^to undo this: falcon revert /m);
+    await site.awaitBoot();
+    await site.shell('kept=in-memory');
+    await expectStored(t, site);
+    t.match(await site.shell(`cat ${stray}`), /No such file/);
+    await site.awaitProtection();
+    t.same(await site.onAll('ls /etc/systemd/system/multi-user.target.wants | grep -c falcond@'), [
+      '1\n',
+      '1\n',
+      '1\n',
+    ]);
+    await site.on('h1', 'falcon transfer-leader shop');
+    await expectStored(t, site);
+    await site.awaitProtection();
+    // They would outlast unprotect, and the restore needs the directory.
+    await site.on('h1', 'rm -r /root/shop/snapshots');
   },
 
   async unprotect(t, site) {

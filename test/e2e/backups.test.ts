@@ -82,6 +82,8 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
   await write(3, 2);
   await site.guest(`dd if=/dev/zero of=/dev/vdb bs=1M seek=9 count=1 conv=fsync 2>/dev/null`);
   await expectIncrement('from the primary', '--node', (await cluster.primary()).node);
+  t.match(await falcon('snapshot', directory, 'early', '--repository', repository), { status: 0 });
+  const earlySum = await guestSum();
   await write(4, 2);
   // The restart and the schedule below have a boot and a failover too.
   if (allRounds) {
@@ -104,10 +106,12 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
       shows(`${cold.file}${suffix}`, join(directory, node, `disks/disk${index}.raw`)),
       `disk ${index} is as on ${node}`,
     );
-  t.match(await cluster.up(), { status: 0 });
+  const revert = await falcon('revert', directory, 'early', '--repository', repository, '--yes');
+  t.match(revert, { status: 0, out: /to undo this: falcon revert \S+ before-revert-/ });
   await answers();
+  t.equal(await guestSum(), earlySum, 'a revert starts the VM with the disks of the snapshot');
   await write(13, 1);
-  await expectIncrement('after a restart of all replicas');
+  await expectIncrement('after a revert, which restarts all replicas');
   t.equal(pointSum(first.file), firstSum, 'the first point is as it was');
 
   await t.test('on a schedule, to another machine', async (t) => {

@@ -11,17 +11,15 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { reach } from '../../cluster/demo/stage.js';
 import { whyNoVolumes } from '../../cluster/faults/volumes.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import type { NodePaths } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { diskBuses } from '../../src/lib/disks.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { waitUntil } from '../../src/lib/time.js';
 import { qemuOfSeries } from '../qemu/lab.js';
-import { startProgram } from './consoles.js';
-import { falcon, LiveCluster, runLong } from './live-cluster.js';
+import { shell } from './hardware-shell.js';
+import { falcon, LiveCluster } from './live-cluster.js';
 import { whyNoNamespaces } from './network.js';
 import { cutPower, mountVolumes } from './power-cut.js';
 import { withProtection } from './steps/bed.js';
@@ -95,20 +93,6 @@ function withFirmware(t: Test, guest: string): Promise<LiveCluster> {
     t,
     ...[...common, '--firmware', 'uefi', '--tpm', '--ready', 'service', '--format', 'raw'],
   );
-}
-
-/** The guest reports that it is ready just before its shell listens. */
-async function shell(t: Test, cluster: LiveCluster, line: string): Promise<string> {
-  const { netns, host } = reach(cluster.place);
-  const inside = ['netns', 'exec', netns];
-  const listens = async (): Promise<boolean> =>
-    (await runLong('ip', [...inside, 'timeout', '5', 'bash', '-c', `</dev/tcp/${host}/23`])).status === 0;
-  if (!(await waitUntil(listens, { timeoutMs: 60_000, everyMs: 200 }))) throw new Error('no shell listens');
-  const session = startProgram(t, 'ip', [...inside, 'busybox', 'nc', host, '23']);
-  session.input.write(`{ ${line}\n} 2>&1; echo =end=\n`);
-  const said = await session.out.expect(/^([^]*?)=end=\n/);
-  session.stop();
-  return said.trim();
 }
 
 async function failOver(t: Test, cluster: LiveCluster): Promise<void> {

@@ -11,7 +11,7 @@ import { keepLogs } from './directory.js';
 import type { LiveCluster } from './live-cluster.js';
 
 /** Before the first start. Returns the image of each host's file system. */
-export function mountVolumes(t: Test, cluster: LiveCluster): Map<string, string> {
+export function mountVolumes(t: Test, cluster: LiveCluster, bytes?: number): Map<string, string> {
   const store = mkdtempSync(join(tmpdir(), 'falcon-volumes-'));
   t.teardown(() => {
     cluster.clear();
@@ -20,7 +20,7 @@ export function mountVolumes(t: Test, cluster: LiveCluster): Map<string, string>
     rmSync(store, { recursive: true });
   });
   const { nodes } = cluster.place.config;
-  return new Map(nodes.map(({ name }) => [name, mountVolume(join(cluster.directory, name), store)]));
+  return new Map(nodes.map(({ name }) => [name, mountVolume(join(cluster.directory, name), store, bytes)]));
 }
 
 /** Returns when the file systems are mounted again. No replica runs then. */

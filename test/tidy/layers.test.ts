@@ -71,6 +71,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     lifecycle: ['check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
+    revert: ['archive', 'lifecycle'],
     fleet: ['create', 'lifecycle'],
     selftest: ['create', 'lifecycle', 'observe'],
     libvirt: ['check', 'create', 'lifecycle', 'members', 'observe'],

@@ -5,6 +5,15 @@ import type { Command, Options } from '../command.js';
 
 const timeoutMaxSeconds = 86_400;
 
+export const graceOptions = {
+  timeout: {
+    type: 'string',
+    value: 'SECONDS',
+    help: `cut the power if the guest has not shut down by then [${bounds.guestShutdownMs / 1000}]`,
+  },
+  force: { type: 'boolean', help: 'cut the power at once' },
+} as const;
+
 export const down: Command = {
   name: 'down',
   summary: 'shut the VM down and stop all replicas',
@@ -16,12 +25,7 @@ export const down: Command = {
     'If the VM cannot run without this replica, it is not stopped.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'stop this replica alone' },
-    timeout: {
-      type: 'string',
-      value: 'SECONDS',
-      help: `cut the power if the guest has not shut down by then [${bounds.guestShutdownMs / 1000}]`,
-    },
-    force: { type: 'boolean', help: 'cut the power at once' },
+    ...graceOptions,
   },
   async run(directory, options, output) {
     await stopReplicas(directory, { node: options.value('node'), graceMs: graceOf(options) }, output);
@@ -30,7 +34,7 @@ export const down: Command = {
 };
 
 /** How long the guest may take to shut down, in ms. Errors: USAGE. */
-function graceOf(options: Options): number {
+export function graceOf(options: Options): number {
   const timeout = options.value('timeout');
   const force = options.flag('force');
   if (options.value('node') !== null && (force || timeout !== null))

@@ -17,6 +17,7 @@ import type { PointReport } from '../../operations/archive/point-list.js';
 import { choiceWords, nameAt } from '../../operations/archive/points.js';
 import { repositoryWords, serveRepository } from '../../operations/archive/repository-link.js';
 import { readSchedule, scheduledTarget } from '../../operations/archive/schedule.js';
+import { repositoriesOf } from '../../operations/archive/snapshot.js';
 import { aligned } from '../columns.js';
 import type { Command, Options, Output } from '../command.js';
 import {
@@ -37,7 +38,8 @@ const removalOptions = {
   ...rateOption,
   json,
 } as const;
-const where = 'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM that has a schedule.';
+const where =
+  'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM that has a schedule or snapshots.';
 
 export const pointsList: Command = {
   name: 'points list',
@@ -45,7 +47,7 @@ export const pointsList: Command = {
   about: `Prints each point's time in UTC, the room that it adds, its last verification, its name, and any known damage.\n${where}`,
   options: { ...atOption, json },
   async run(given, options, output) {
-    const reports = await listPoints(await placeOf(given), choiceOf(options, output));
+    const reports = await listPoints(await placeOf(given, output), choiceOf(options, output));
     print(reports, options, output);
     const expiredBytes = reports.reduce((sum, report) => sum + report.expiredBytes, 0);
     if (expiredBytes > 0 && !options.flag('json'))
@@ -64,7 +66,7 @@ export const pointsVerify: Command = {
   async run(given, options, output) {
     const [choice, rate] = [choiceOf(options, output), rateOf(options)];
     const reports = await atRepository(
-      await placeOf(given),
+      await placeOf(given, output),
       ['verify', ...choiceWords(choice), ...rateWords(rate)],
       (directory) => verifyPoints(directory, { choice, rate }, output),
       output.say,
@@ -92,7 +94,7 @@ export const pointsPrune: Command = {
     const retention =
       repositoryOrderOf(options).retention ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
     const words = repositoryWords({ id: null, full: false, retention });
-    const place = await placeOf(given);
+    const place = await placeOf(given, output);
     return remove({ place, which: { retention }, words: ['prune', ...words] }, options, output);
   },
 };
@@ -110,7 +112,7 @@ export const pointsRemove: Command = {
     ...removalOptions,
   },
   async run(given, options, output) {
-    const place = await placeOf(given);
+    const place = await placeOf(given, output);
     const names = options.all('POINT').map((text) => {
       if (parseDuration(text) !== null)
         throw new FalconError('USAGE', `POINT must be a name or a time, not the age ${text}`);
@@ -163,8 +165,12 @@ function isVm(given: string): boolean {
   return existsSync(join(given, 'falcon.json'));
 }
 
-async function placeOf(given: string): Promise<RepositoryPlace> {
-  return isVm(given) ? await scheduledTarget(openCluster(given)) : { target: parseTarget(given), host: null };
+async function placeOf(given: string, output: Output): Promise<RepositoryPlace> {
+  if (!isVm(given)) return { target: parseTarget(given), host: null };
+  const place = openCluster(given);
+  const [first, own] = await repositoriesOf(place);
+  if (own !== undefined) output.say(`snapshots from before the schedule are in ${own.target.directory}`);
+  return first ?? scheduledTarget(place);
 }
 
 function isRepositoryAt({ target, host }: RepositoryPlace, directory: string): boolean {

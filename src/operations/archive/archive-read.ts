@@ -189,8 +189,13 @@ export class LocalReplica {
       lineage.length === 0
         ? null
         : (this.sealed ?? (await this.history(baseGeneration(earlier, lineage, sizes))));
-    if (now?.sizes.join() !== sizes.join()) return { extents: null, history: unknownHistory(sizes) };
-    return changesSince(earlier, lineage, now);
+    const changes =
+      now?.sizes.join() === sizes.join()
+        ? changesSince(earlier, lineage, now)
+        : { extents: null, history: unknownHistory(sizes) };
+    if (earlier !== null && changes.extents === null)
+      this.reading.say('this backup is a full one, since the disks share no generation with the last point');
+    return changes;
   }
 
   private async history(since: number): Promise<DiskHistory | null> {

@@ -1,11 +1,10 @@
 /** Backing up a VM: which replica is read, and where its stream goes. */
-import { basename, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import { verdictProtocol } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -14,6 +13,7 @@ import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { formatBytes } from '../../lib/units.js';
@@ -25,22 +25,25 @@ import { chooseSource, runningPrimary, SourceLostError, whileCurrent } from './a
 import { mayBeStopped, newestDisks } from './archive-stopped.js';
 import { pump, storeArchive } from './archive-store.js';
 import type { Stored } from './archive-store.js';
+import { freeBytes } from './repository-directory.js';
 import { openTarget } from './repository-link.js';
 import { addPoint } from './repository.js';
 import type { Base, RepositoryOrder } from './repository.js';
 import { Work } from './work.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
+import type { StepProgress } from '../progress.js';
 import { answered, fetchElected, refuseSilence } from '../replicas.js';
 
 export type ArchiveDestination =
   /** `download`: `path` is on this machine, and not on the host of the replica that is read. */
   | { readonly kind: 'file'; readonly path: string; readonly format: ImageFormat; readonly download: boolean }
   /** `json`: the result is a line of JSON. */
-  | ({ readonly kind: 'repository'; readonly target: ArchiveTarget; readonly json: boolean } & Omit<
-      RepositoryOrder,
-      'cluster'
-    >)
+  | ({
+      readonly kind: 'repository';
+      readonly target: Parameters<typeof openTarget>[0];
+      readonly json: boolean;
+    } & Omit<RepositoryOrder, 'cluster'>)
   /** For the machine that stores the backup. `base`: as `SendArchive` takes it. */
   | { readonly kind: 'stream'; readonly sink: Writable; readonly base: Base | null | undefined };
 
@@ -168,7 +171,7 @@ async function deliver(
 ): Promise<void> {
   if (to.kind === 'stream') return send(to.sink, to.base);
   const { cluster, vm } = place.config;
-  const work = new Work(stepProgress(interrupt, output), rate);
+  const work = new Work(keepingRoom(place, to, stepProgress(interrupt, output)), rate);
   if (to.kind === 'file') {
     if (vm.kind === 'qemu') freeTargets(to.path, vm);
     const destination = { format: to.format, openImage: qcow2Writer, fileOf: () => to.path };
@@ -204,6 +207,20 @@ async function deliver(
       ? JSON.stringify({ summary, warnings: [...warnings], crashReason, damaged, verifiedAt, point, bytes })
       : summary,
   );
+}
+
+/** A repository in the VM's directory shares a volume with replicas, and must not fill it. */
+function keepingRoom({ directory }: OpenCluster, to: ArchiveDestination, report: StepProgress): StepProgress {
+  if (to.kind !== 'repository' || to.target.ssh !== null || dirname(to.target.directory) !== directory)
+    return report;
+  return (step, bytes, ofBytes) => {
+    if (step === 'copying' && freeBytes(directory) < bounds.ownRepositoryReserveBytes)
+      throw new FalconError(
+        'BACKUP_FAILED',
+        `less than ${formatBytes(bounds.ownRepositoryReserveBytes)} is free in ${directory}; remove points, or choose another place with --repository`,
+      );
+    report(step, bytes, ofBytes);
+  };
 }
 
 function storedLine({ files, node, consistency, crashReason, incremental, readBytes }: Stored): string {

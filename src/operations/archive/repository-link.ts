@@ -12,12 +12,12 @@ import { requireBackupTools } from '../../adapters/snapshot/archive-tool.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { consistencies } from '../../api/archive/manifest.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
-import { startSshAsUser } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { endOfCommand } from './archive-remote.js';
+import { startAtRepository } from './point-commands.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
@@ -48,15 +48,16 @@ const messageSchema = noticeSchema.extend({
 });
 type Message = z.infer<typeof messageSchema>;
 
-/** Errors: those of openRepository, HOST_UNREACHABLE. */
+/** `host`: as in `RepositoryPlace`. Errors: those of openRepository, HOST_UNREACHABLE. */
 export async function openTarget(
-  { ssh, directory }: ArchiveTarget,
+  { host = null, ...target }: ArchiveTarget & { readonly host?: string | null | undefined },
   order: RepositoryOrder,
   { work, warn }: Context,
   interrupt?: Interrupt,
 ): Promise<OpenRepository> {
-  if (ssh === null) return openHere(directory, order, { work, warn });
-  const child = startSshAsUser(ssh, ['falcon', 'points', 'receive', directory, ...orderWords(order)]);
+  const remote = startAtRepository({ target, host }, ['receive', ...orderWords(order)]);
+  if (remote === null) return openHere(target.directory, order, { work, warn });
+  const { ssh, child } = remote;
   const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
   const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();

@@ -1,17 +1,13 @@
 /** Setting a VM's backup schedule, and running it at once. The primary's daemon does the rest (src/daemon/archive/scheduler.ts). */
-import { join } from 'node:path';
-
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
-import { nodeNamed, nodePaths } from '../../api/directory/cluster.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/admin/status.js';
-import { storedRecord } from '../../api/directory/stored-record.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { fitsDays, later } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -135,23 +131,28 @@ export async function readSchedule(
   return schedule === undefined ? null : { ...schedule, node };
 }
 
-/** As the replicas on this machine have stored it; null: they have none. */
-function storedSchedule({ directory, config }: OpenCluster): (Schedule & { readonly node: string }) | null {
-  const nodes = config.nodes.filter(isHere);
-  const orders = nodes.map(({ name, ssh }) => {
-    const own = ssh === null ? directory : join(hostedClusters, config.cluster);
-    return storedRecord(nodePaths(own, name).directory).schedule;
-  });
-  const schedule = orders.reduce(later, undefined)?.schedule ?? null;
-  return schedule && { ...schedule, node: nodes[0]!.name };
+/** As the hosts that can be reached have stored it; null: they have none. */
+async function storedSchedule({
+  config,
+  host,
+}: OpenCluster): Promise<(Schedule & { readonly node: string }) | null> {
+  const asked = await Promise.allSettled(
+    config.nodes.map(async (node) => ({ node, order: (await host(node.name).targets()).schedule })),
+  );
+  const answers = asked.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []));
+  const schedule = answers.map(({ order }) => order).reduce(later, undefined)?.schedule ?? null;
+  const nodes = answers.map(({ node }) => node);
+  return (
+    schedule && { ...schedule, node: (nodes.find(isHere) ?? nodes.find(({ vm }) => vm) ?? nodes[0]!).name }
+  );
 }
 
 /** `host`: the ssh destination of a host that has the directory; null: this machine has. Errors: USAGE, DAEMON_UNREACHABLE. */
 export async function scheduledTarget(
   place: OpenCluster,
 ): Promise<{ target: ArchiveTarget; host: string | null }> {
-  const schedule = await readSchedule(place).catch((error: unknown) => {
-    const stored = asFalconError(error).code === 'DAEMON_UNREACHABLE' ? storedSchedule(place) : null;
+  const schedule = await readSchedule(place).catch(async (error: unknown) => {
+    const stored = asFalconError(error).code === 'DAEMON_UNREACHABLE' ? await storedSchedule(place) : null;
     if (stored === null) throw error;
     return stored;
   });

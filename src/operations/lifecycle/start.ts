@@ -137,6 +137,11 @@ async function serve(
   return exitCodes.ok;
 }
 
+/** Powers on a VM whose replicas run, and waits until it serves. Returns an exit code, and fails, as `startCluster`. */
+export function awaitService(place: OpenCluster, interrupt: Interrupt, output: Output): Promise<number> {
+  return tellService({ place, node: null }, false, interrupt, output);
+}
+
 /** Waits for what was started, and says what came of it. */
 async function tellService(
   { place, node }: Started,

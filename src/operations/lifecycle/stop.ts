@@ -44,7 +44,7 @@ export async function stopReplicas(
 }
 
 /** A host that this command cannot reach, and the replicas can, would go on alone. Errors: HOST_UNREACHABLE. */
-async function requireRunningHosts(place: OpenCluster): Promise<void> {
+export async function requireRunningHosts(place: OpenCluster): Promise<void> {
   const rows = await fetchAll(place);
   const peers = answered(rows).flatMap((row) => row.peers.filter((peer) => isHeard(peer, boundsOf(place))));
   const reasons = rows.flatMap((row) =>

@@ -53,8 +53,7 @@ export interface SiteOptions {
   readonly disksGiB?: readonly number[];
   /** Fields of the configuration's `vm`. */
   readonly vm?: object;
-  /** Gets the cluster's directory. */
-  readonly beforeStart?: (directory: string) => void;
+  readonly beforeStart?: (directory: string, cluster: LiveCluster) => void;
 }
 
 interface Owner {
@@ -97,7 +96,7 @@ export class Site {
       ...(kind === 'plain' ? [] : ['--backups', kind]),
     );
     cluster.configure((config) => ({ vm: { ...config.vm, moreAddresses: null, ...vm } }));
-    beforeStart?.(cluster.directory);
+    beforeStart?.(cluster.directory, cluster);
     const site = new Site(t, cluster, files, kind === 'plain');
     const started = site.isPlain ? cluster.net('up') : await cluster.up();
     assert(started.status === 0, started.err);

@@ -1,0 +1,73 @@
+import { parseTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { exitCodes } from '../../lib/errors.js';
+import { takeSnapshot } from '../../operations/archive/snapshot.js';
+import { nameOfVm } from '../../operations/known-vms.js';
+import { revertVm } from '../../operations/revert/revert.js';
+import type { Command, Options } from '../command.js';
+import { askToType } from '../consent.js';
+import { parseChoice } from '../repository-options.js';
+import { graceOf, graceOptions } from './down.js';
+
+const repository = {
+  type: 'string',
+  value: 'TARGET',
+  help: "a directory, or [USER@]HOST:/DIRECTORY [the schedule's, else DIR/snapshots]",
+} as const;
+
+export const snapshot: Command = {
+  name: 'snapshot',
+  summary: "save the VM's disks as a named point",
+  about:
+    'Adds a point with the disks, UEFI variables and TPM to a repository, while the VM serves and stays protected. It holds\n' +
+    'no memory. The first point of a repository is full, and later ones hold what has changed.\n\n' +
+    'The point is kept until falcon points remove. falcon revert and --at take its NAME.',
+  operand: 'NAME',
+  options: { repository },
+  async run(directory, options, output) {
+    const params = { name: options.needed('NAME'), repository: repositoryOf(options) };
+    await takeSnapshot(openCluster(directory), params, output);
+    return exitCodes.ok;
+  },
+};
+
+export const revert: Command = {
+  name: 'revert',
+  summary: 'return the VM to a snapshot or another point, and boot it',
+  about:
+    'POINT is a name, an age such as 2h, or a time. The command says what is lost, and asks. It checks the point and the\n' +
+    "hosts' free space while the guest runs. Then it shuts the guest down, saves the present disks as a named point, writes\n" +
+    'what differs, and boots the VM. Its hosts, hardware, name and schedule stay.\n\n' +
+    'If it fails or is killed, the VM boots with its old disks or the new ones. Run it again then.',
+  operand: 'POINT',
+  options: {
+    repository,
+    check: { type: 'boolean', help: 'verify the point, say what would be lost, and change nothing' },
+    ...graceOptions,
+    yes: { type: 'boolean', help: 'do not ask' },
+  },
+  run(directory, options, output) {
+    const confirm = async (): Promise<void> => {
+      if (options.flag('yes')) return;
+      const wanted = nameOfVm(openCluster(directory));
+      await askToType({ purpose: 'To revert it', wanted, declined: 'nothing was reverted' }, output);
+    };
+    return revertVm(
+      directory,
+      {
+        point: parseChoice(options.needed('POINT'), 'POINT', output),
+        repository: repositoryOf(options),
+        check: options.flag('check'),
+        graceMs: graceOf(options),
+        confirm,
+      },
+      output,
+    );
+  },
+};
+
+function repositoryOf(options: Options): ArchiveTarget | undefined {
+  const given = options.value('repository');
+  return given === null ? undefined : parseTarget(given);
+}
