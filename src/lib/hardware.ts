@@ -55,21 +55,75 @@ export const slotNames: readonly string[] = [
   ...['serial', 'rng', 'panic', 'watchdog', 'sata0', 'sata1', 'cdroms'],
 ];
 
-/** On q35 this slot holds the PCIe root ports, one function for each. */
-export const rootPortSlot = 2;
+/** On q35 these slots hold the PCIe root ports, one function for each. The second is used from port 9 on. */
+export const rootPortSlots = [2, 30] as const;
+export const portsPerSlot = 8;
+const portsMax = rootPortSlots.length * portsPerSlot;
+
+/** On q35 the "slot" 100 + N is root port N, with hot-plug enabled. That port exists even while its device does not. */
+const hotPlugBase = 100;
+
+/** Each port adds to the device state of every checkpoint, so a new VM gets only a few. */
+const spareDevices = { nic: 2, disk: 2 } as const;
 
 const range = (first: number, last: number): number[] =>
   Array.from({ length: last - first + 1 }, (_, index) => first + index);
 
 /** On q35 a NIC sits behind a root port, and its "slot" is the number of that port and of its bus. */
-export function isBehindRootPort(machine: Chipset, device: string): boolean {
+function isBehindRootPort(machine: Chipset, device: string): boolean {
   return machine === 'q35' && nicNames.includes(device);
 }
 
-/** The slots that the chipset leaves for `device`. */
+/** The number of the root port that `slot` stands for; null: the device is on the root bus. */
+export function rootPortOf(machine: Chipset, device: string, slot: number): number | null {
+  if (slot > hotPlugBase) return slot - hotPlugBase;
+  return isBehindRootPort(machine, device) ? slot : null;
+}
+
+/** Equal for two devices that would collide. */
+export function pciPlaceOf(machine: Chipset, device: string, slot: number): string {
+  const port = rootPortOf(machine, device, slot);
+  return port === null ? `slot ${slot}` : `port ${port}`;
+}
+
+/** The slots that the chipset leaves for `device`, and that every release accepts. */
 export function usableSlots(machine: Chipset, device: string): readonly number[] {
   if (isBehindRootPort(machine, device)) return range(1, bounds.guestCardsMax);
-  return machine === 'q35' ? range(1, 30).filter((slot) => slot !== rootPortSlot) : range(2, 31);
+  return machine === 'q35' ? range(1, 30).filter((slot) => slot !== rootPortSlots[0]) : range(2, 31);
+}
+
+/** `usableSlots`, and the root ports that come with hot-plug. */
+export function allowedSlots(machine: Chipset, device: string): readonly number[] {
+  if (machine !== 'q35' || !/^(nic|disk)\d/.test(device)) return usableSlots(machine, device);
+  const fixed = isBehindRootPort(machine, device) ? range(1, portsMax) : usableSlots(machine, device);
+  return [...fixed, ...range(hotPlugBase + 1, hotPlugBase + portsMax)];
+}
+
+/** Whether `device`, one of `slotNames`, can be added to a running guest. */
+export function isHotPluggable(hardware: Pick<Hardware, 'machine' | 'slots'>, device: string): boolean {
+  return hardware.machine !== 'q35' || slotsOf(hardware).get(device)! > hotPlugBase;
+}
+
+/** The root ports that have hot-plug enabled. */
+export function hotPlugPorts({ slots }: Pick<Hardware, 'slots'>): number[] {
+  return Object.values(slots).flatMap((slot) => (slot > hotPlugBase ? [slot - hotPlugBase] : []));
+}
+
+/** For a new VM with so many NICs and disks: gives the next few of each a root port with hot-plug, behind its NICs' ports. */
+export function withSparePorts(
+  hardware: Hardware,
+  counts: Readonly<Record<'nic' | 'disk', number>>,
+): Hardware {
+  if (hardware.machine !== 'q35') return hardware;
+  const present = slotsOf(hardware);
+  const last = Math.max(
+    ...nicNames.slice(0, counts.nic).map((nic) => rootPortOf('q35', nic, present.get(nic)!)!),
+  );
+  const spare = (['nic', 'disk'] as const)
+    .flatMap((kind) => numbered(kind, counts[kind] + spareDevices[kind]).slice(counts[kind]))
+    .filter((device) => slotNames.includes(device) && !(device in hardware.slots));
+  const slots = Object.fromEntries(spare.map((device, at) => [device, hotPlugBase + last + 1 + at]));
+  return { ...hardware, slots: { ...hardware.slots, ...slots } };
 }
 
 /**
@@ -82,14 +136,11 @@ export function slotsOf({
 }: Pick<Hardware, 'machine' | 'slots'>): ReadonlyMap<string, number> {
   const placed = new Map(Object.entries(slots));
   const isTaken = (device: string, slot: number): boolean =>
-    [...placed].some(
-      ([other, its]) =>
-        its === slot && isBehindRootPort(machine, other) === isBehindRootPort(machine, device),
-    );
+    [...placed].some(([other, its]) => pciPlaceOf(machine, other, its) === pciPlaceOf(machine, device, slot));
   for (const device of slotNames.filter((name) => !placed.has(name))) {
     placed.set(
       device,
-      usableSlots(machine, device).find((slot) => !isTaken(device, slot))!,
+      allowedSlots(machine, device).find((slot) => !isTaken(device, slot))!,
     );
   }
   return placed;

@@ -45,6 +45,9 @@ export const scheduleProtocol = 12;
 /** From this protocol on, a change of the VM's shape can remove a disk, and a member's disks can move. */
 export const diskChangeProtocol = 14;
 
+/** From this protocol on, a configuration can name root ports with hot-plug. */
+export const sparePortProtocol = 14;
+
 /** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
 export const largeGuestProtocol = 12;
 

@@ -13,7 +13,15 @@ import { newHardware, pinnedHardware } from '../../src/api/config/hardware-confi
 import { cardsOf } from '../../src/api/config/vm-config.js';
 import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
-import { chipsets, isBehindRootPort, slotNames, slotsOf, usableSlots } from '../../src/lib/hardware.js';
+import {
+  chipsets,
+  isHotPluggable,
+  pciPlaceOf,
+  slotNames,
+  slotsOf,
+  usableSlots,
+  withSparePorts,
+} from '../../src/lib/hardware.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const digest = 'a'.repeat(64);
@@ -91,12 +99,43 @@ void t.test('every possible device has a slot of its own, whichever slot the fir
     for (const nic0 of usableSlots(machine, 'nic0')) {
       const slots = [...slotsOf({ machine, slots: { nic0 } })];
       const usable = slots.filter(([name, slot]) => usableSlots(machine, name).includes(slot));
-      const places = usable.map(([name, slot]) => `${isBehindRootPort(machine, name)} ${slot}`);
+      const places = usable.map(([name, slot]) => pciPlaceOf(machine, name, slot));
       t.equal(new Set(places).size, slotNames.length);
     }
   }
   t.equal(slotsOf(newHardware('bios')).get('nic0'), 3);
   t.equal(slotsOf(newHardware('bios', { machine: 'q35' })).get('nic0'), 1);
+  t.end();
+});
+
+void t.test('a new q35 VM has root ports for hot-plug, which exist before their devices', (t) => {
+  const plain = newHardware('bios', { machine: 'q35' });
+  const hardware = withSparePorts(plain, { nic: 1, disk: 1 });
+  t.same(
+    slotNames.filter((device) => isHotPluggable(hardware, device)),
+    ['nic1', 'nic2', 'disk1', 'disk2'],
+  );
+  t.notOk(slotNames.some((device) => isHotPluggable(plain, device)));
+  const before = devicesOf(vmWith({ hardware, disks: [disk('disk0')] }));
+  const after = devicesOf(
+    vmWith({ hardware, disks: [disk('disk0'), disk('disk1')], moreCards: [secondNic] }),
+  );
+  t.match(
+    after.filter((device) => !before.includes(device)),
+    { length: 2, 0: /drive=disk1.*bus=port4,/, 1: /netdev=net1.*bus=port2,/ },
+    'the devices are all that changes',
+  );
+  t.same(
+    after.slice(0, 5).map((device) => /id=(port\d).*hotplug=(\w+)/.exec(device)?.slice(1).join(' ')),
+    ['port1 off', 'port2 on', 'port3 on', 'port4 on', 'port5 on'],
+  );
+  for (const nic of [1, 4, 8]) {
+    const slots = [...slotsOf(withSparePorts(plain, { nic, disk: 7 }))];
+    t.equal(new Set(slots.map(([name, slot]) => pciPlaceOf('q35', name, slot))).size, slotNames.length);
+  }
+  for (const slots of [{ nic0: 2, disk1: 102 }, { rng: 30, disk1: 109 }, { rng: 102 }])
+    t.throws(() => vmWith({ hardware: { ...plain, slots } }), { code: 'CONFIG_INVALID' });
+  t.same(withSparePorts(newHardware('bios'), { nic: 1, disk: 1 }).slots, {}, 'i440fx needs none');
   t.end();
 });
 

@@ -9,9 +9,10 @@ import { originalOf } from '../../src/adapters/libvirt/placeholder-edits.js';
 import { placeholderXml } from '../../src/adapters/libvirt/placeholder.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { diskPlaces } from '../../src/api/directory/cluster.js';
-import { shapeOf } from '../../src/api/directory/vm-shape.js';
+import { qemuVmOf, shapeOf } from '../../src/api/directory/vm-shape.js';
 import { leftoversOf } from '../../src/hosts/leftovers.js';
 import { FalconError } from '../../src/lib/errors.js';
+import { withSparePorts } from '../../src/lib/hardware.js';
 import { addDisk, addNic, removeNic, setResources } from '../../src/operations/hardware/shape-edits.js';
 import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
 import { definitionOf } from '../../src/operations/libvirt/definition.js';
@@ -81,6 +82,24 @@ void t.test('the domain gets the boot order of the configuration', async (t) => 
   const rescue = parseConfig(changed(config, 'vm.hardware.bootOrder', ['cdrom0', 'disk0']));
   const { xml } = definitionOf({ directory, config: rescue }, running.node, stored, target);
   t.same(xml.match(/<boot .*?>/g), ['<boot order="2"/>', '<boot order="1"/>']);
+});
+
+void t.test("disks and NICs of Falcon's own machine keep their PCI addresses", async (t) => {
+  const { uefi } = machinesIn(directory);
+  const vm = qemuVmOf(uefi);
+  const hardware = withSparePorts({ ...vm.hardware!, uefiCode: undefined }, { nic: 1, disk: 1 });
+  const disks = [...vm.disks, { name: 'data', sizeMiB: 1 }];
+  const own = parseConfig({ ...uefi, vm: { ...vm, firmware: 'bios', disks, hardware } });
+  const { xml } = definitionOf({ directory, config: own }, own.nodes[0]!, null, {
+    ...target,
+    newDisks: ['data'],
+  });
+  t.same(xml.match(/(?<=<address type="pci" ).*?(?=\/>)/g), [
+    'bus="0" slot="3"',
+    'bus="4" slot="0"',
+    'bus="1" slot="0"',
+    'bus="2" slot="0"',
+  ]);
 });
 
 void t.test('edits with virsh outlast the placeholder', async (t) => {

@@ -3,7 +3,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { DiskPlace } from '../../lib/disks.js';
-import { isBehindRootPort, rootPortSlot, slotsOf } from '../../lib/hardware.js';
+import { hotPlugPorts, portsPerSlot, rootPortOf, rootPortSlots, slotsOf } from '../../lib/hardware.js';
 import type { Cdrom, Hardware } from '../../lib/hardware.js';
 import { sizeOf } from '../disks/disk-files.js';
 
@@ -45,7 +45,8 @@ export function isLimited({ path, bytes }: DiskPlace): boolean {
 export function slotOption({ hardware }: Devices, device: string): string {
   if (hardware === undefined) return '';
   const slot = slotsOf(hardware).get(device)!;
-  if (isBehindRootPort(hardware.machine, device)) return `,bus=port${slot},addr=0`;
+  const port = rootPortOf(hardware.machine, device, slot);
+  if (port !== null) return `,bus=port${port},addr=0`;
   return `,bus=${hardware.machine === 'q35' ? 'pcie.0' : 'pci.0'},addr=0x${slot.toString(16)}`;
 }
 
@@ -83,18 +84,29 @@ export function nicArguments(devices: Devices): string[] {
       ...['-device', `${device}${slotOption(devices, `nic${index}`)}`],
     ];
   });
-  return [...rootPortArguments(devices), ...nics];
+  return [...(hasDiskPorts(devices) ? [] : rootPortArguments(devices)), ...nics];
+}
+
+/** A port must precede its device. Without hot-plug only NICs have one, and the order of earlier releases stays. */
+function hasDiskPorts({ hardware }: Devices): boolean {
+  return hardware !== undefined && hotPlugPorts(hardware).length > 0;
 }
 
 /** Firmware numbers buses in the order of their ports, so the ports before the last used one exist too. */
 function rootPortArguments({ hardware, macs }: Devices): string[] {
   if (hardware?.machine !== 'q35') return [];
   const slots = slotsOf(hardware);
-  const count = Math.max(0, ...macs.map((_, index) => slots.get(`nic${index}`)!));
-  return Array.from({ length: count }, (_, index) => [
-    '-device',
-    `pcie-root-port,id=port${index + 1},chassis=${index + 1},bus=pcie.0,addr=${rootPortSlot}.${index},multifunction=on,hotplug=off`,
-  ]).flat();
+  const hotPlug = hotPlugPorts(hardware);
+  const used = macs.map((_, index) => rootPortOf('q35', `nic${index}`, slots.get(`nic${index}`)!)!);
+  return Array.from({ length: Math.max(0, ...used, ...hotPlug) }, (_, index) => {
+    const port = index + 1;
+    const address = `${rootPortSlots[Math.floor(index / portsPerSlot)]!.toString(16)}.${index % portsPerSlot}`;
+    const hotplug = hotPlug.includes(port) ? 'on' : 'off';
+    return [
+      '-device',
+      `pcie-root-port,id=port${port},chassis=${port},bus=pcie.0,addr=${address},multifunction=on,hotplug=${hotplug}`,
+    ];
+  }).flat();
 }
 
 /** Disks, CD-ROM drives, and their controllers. */
@@ -102,6 +114,7 @@ export function driveArguments(devices: Devices): string[] {
   const cdroms = devices.hardware?.cdroms ?? [];
   const scsi = cdroms.some(({ bus }) => bus === 'virtio-scsi');
   return [
+    ...(hasDiskPorts(devices) ? rootPortArguments(devices) : []),
     ...sataControllerArguments(devices),
     ...devices.disks.flatMap((disk, index) => diskArguments(devices, disk, index)),
     ...(scsi ? ['-device', `virtio-scsi-pci,id=cdroms${slotOption(devices, 'cdroms')}`] : []),

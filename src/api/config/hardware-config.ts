@@ -10,13 +10,18 @@ import { z } from 'zod';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import {
+  allowedSlots,
   cdromBuses,
   chipsets,
   displays,
-  isBehindRootPort,
   nicModels,
+  pciPlaceOf,
+  portsPerSlot,
+  rootPortOf,
+  rootPortSlots,
   rtcBases,
   slotNames,
+  slotsOf,
   usableSlots,
 } from '../../lib/hardware.js';
 import type { Hardware } from '../../lib/hardware.js';
@@ -78,7 +83,7 @@ export const hardwareSchema = z.strictObject({
     .record(z.string(), z.int())
     .default({})
     .describe(
-      'PCI slots by device, like `{ "disk0": 4 }`, for devices that must not have their default one.',
+      'PCI slots by device, like `{ "disk0": 4 }`, for devices that must not have their default one. On q35, 100 + N is root port N with [hot-plug](../operating/hardware.md#pci-slots).',
     ),
 });
 
@@ -166,11 +171,17 @@ function checkSlots({ machine, slots }: Hardware): void {
     if (!slotNames.includes(device))
       invalid('vm.hardware.slots', `must name devices: ${slotNames.join(', ')}`, device);
     const path = `vm.hardware.slots.${device}`;
-    const usable = usableSlots(machine, device);
+    const usable = allowedSlots(machine, device);
     if (!usable.includes(slot)) invalid(path, `must be one of ${usable.join(', ')} on ${machine}`, slot);
-    const place = `${isBehindRootPort(machine, device) ? 'port' : 'slot'} ${slot}`;
+    const place = pciPlaceOf(machine, device, slot);
     const owner = owners.get(place);
     if (owner !== undefined) invalid(path, `is the slot of ${owner}`, slot);
     owners.set(place, device);
   }
+  const owner = owners.get(`slot ${rootPortSlots[1]}`);
+  const ports = [...slotsOf({ machine, slots })].map(
+    ([device, slot]) => rootPortOf(machine, device, slot) ?? 0,
+  );
+  if (owner !== undefined && Math.max(...ports) > portsPerSlot)
+    invalid(`vm.hardware.slots.${owner}`, 'is needed for root ports', rootPortSlots[1]);
 }

@@ -21,6 +21,7 @@ import { hexOf, newSecret } from '../../api/directory/secret.js';
 import { isTpm } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
+import { withSparePorts } from '../../lib/hardware.js';
 import { requirePrivate } from '../../lib/private.js';
 import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
@@ -58,6 +59,8 @@ export interface ClusterSpec extends MachinesSpec {
   readonly holdsAddress?: boolean;
   /** The command has no option for the VM's bridges. */
   readonly isPreset?: boolean;
+  /** The guest has never run on this machine, so it may get root ports for hot-plug. */
+  readonly addsSparePorts?: boolean;
   /** A directory for the disks on every host with a guest. */
   readonly storage?: string | undefined;
   /** Further sections of the configuration. */
@@ -260,7 +263,15 @@ export async function describeCluster(
     const bridges = first.survey.bridges.join(', ') || 'none';
     output.say(`warning: without --bridge the VM has no network; bridges on ${first.ssh}: ${bridges}`);
   }
-  return config;
+  return spec.addsSparePorts === true && found.hasHotPlug ? withFreeSlots(config) : config;
+}
+
+/** A domain keeps its own machine. */
+function withFreeSlots(config: ClusterConfig): ClusterConfig {
+  const { vm } = config;
+  if (vm.kind !== 'qemu' || vm.hardware === undefined || vm.domain !== undefined) return config;
+  const hardware = withSparePorts(vm.hardware, { nic: vm.moreCards.length + 1, disk: vm.disks.length });
+  return parseConfig({ ...config, vm: { ...vm, hardware } });
 }
 
 /** Hosts of an earlier release do not rehearse. Errors: USAGE. */

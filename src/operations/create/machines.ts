@@ -1,6 +1,7 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
+import { sparePortProtocol } from '../../api/admin/protection.js';
 import { clusterSizes } from '../../api/config/config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
@@ -48,6 +49,8 @@ export interface Found {
   readonly older: readonly string[];
   /** Those with a release before 0.3.0. */
   readonly outdated: readonly string[];
+  /** All of them run a release that knows root ports with hot-plug. */
+  readonly hasHotPlug: boolean;
   /** Of the VMs that have a member on one of them. */
   readonly vmNames: readonly string[];
 }
@@ -96,7 +99,8 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
   const outdated = surveyed.filter((one) => !knowsPaths(one)).map(({ ssh }) => ssh);
   const vmNames = surveyed.flatMap(({ survey: found }) => found.vmNames ?? []);
-  return { machines, kvm, surveys: guests, isolated, older, outdated, vmNames };
+  const hasHotPlug = surveyed.every((one) => one.survey.formats.protocol.newest >= sparePortProtocol);
+  return { machines, kvm, surveys: guests, isolated, older, outdated, hasHotPlug, vmNames };
 }
 
 /** Errors: CONFIG_INVALID. */

@@ -83,7 +83,7 @@ export async function makeVm(
   const context = { progress, scratch: new Scratch(scratchPlace(directory, spec)), differences };
   try {
     const planned = await plan(context);
-    const described = await describeCluster(spec, planned.vm, output, directory);
+    const described = await describeCluster({ ...spec, addsSparePorts: true }, planned.vm, output, directory);
     const whole = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
     refuseIgnored(whole, null);
     const isCheck = review?.check === true;

@@ -9,7 +9,7 @@ import { cardsOf } from '../../api/config/vm-config.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { isTpm } from '../../lib/disks.js';
 import type { diskBuses } from '../../lib/disks.js';
-import { slotsOf } from '../../lib/hardware.js';
+import { rootPortOf, slotsOf } from '../../lib/hardware.js';
 import type { Hardware } from '../../lib/hardware.js';
 import type { DomainFiles } from './domain-files.js';
 
@@ -79,6 +79,10 @@ function driveTags(vm: QemuVmConfig, hardware: Hardware): Tag[] {
       ['driver', { name: 'qemu', discard: device === 'disk' ? 'unmap' : null }],
       ['target', { dev, bus: buses[bus] }],
     ];
+    const slotName = `disk${vm.disks.findIndex((disk) => disk.name === name)}`;
+    // libvirt keeps the first slots for the chipset and the display.
+    if (bus === 'virtio-blk' && slotsOf(hardware).get(slotName)! > 2)
+      content.push(addressTag(hardware, slotName));
     if (serial !== null) content.push(['serial', {}, serial]);
     if (order.includes(name)) content.push(['boot', { order: order.indexOf(name) + 1 }]);
     return ['disk', { type: 'file', device }, content];
@@ -87,17 +91,19 @@ function driveTags(vm: QemuVmConfig, hardware: Hardware): Tag[] {
   return hasScsi ? [...tags, ['controller', { type: 'scsi', model: 'virtio-scsi' }]] : tags;
 }
 
+function addressTag(hardware: Hardware, device: string): Tag {
+  const slot = slotsOf(hardware).get(device)!;
+  const port = rootPortOf(hardware.machine, device, slot);
+  return ['address', { type: 'pci', ...(port === null ? { bus: 0, slot } : { bus: port, slot: 0 }) }];
+}
+
 /** Each keeps its PCI address, from which Linux derives its name. */
 function nicTags(vm: QemuVmConfig, hardware: Hardware): Tag[] {
   return cardsOf(vm).map(({ mac }, index): Tag => {
-    const slot = slotsOf(hardware).get(`nic${index}`)!;
     const content: Tag[] = [
       ['mac', { address: mac }],
       ['model', { type: hardware.nicModels[index] === 'e1000e' ? 'e1000e' : 'virtio' }],
-      [
-        'address',
-        { type: 'pci', ...(hardware.machine === 'q35' ? { bus: slot, slot: 0 } : { bus: 0, slot }) },
-      ],
+      addressTag(hardware, `nic${index}`),
     ];
     return ['interface', {}, vm.mtu === 1500 ? content : [...content, ['mtu', { size: vm.mtu }]]];
   });
