@@ -109,7 +109,11 @@ export class Parts {
     this.stored = stored;
     this.logger = logger;
     this.end = end;
-    this.notifier = new Notifier(config.guard.notify ?? [], warn);
+    this.notifier = new Notifier(
+      config.guard.notify ?? [],
+      warn,
+      () => this.engine.primary !== null && this.engine.role !== 'primary',
+    );
     this.members = new Members(node, {
       ...{ running, memory, end, warn },
       bootstrap: () => this.bootstrap,

@@ -468,6 +468,10 @@ export const defaultBounds = {
   jobStableMs: 300_000,
   notifyRunningMax: 8,
   notifyWaitingMax: 64,
+  /** A state that has flapped is stable after so long. Until then it is summarised at this interval. */
+  notifyStableMs: 60_000,
+  notifySummaryMs: 600_000,
+  notifyTickMs: 2_000,
   /** From each of the kernel's sources, and the pause of one that has more. The rate leaves time for the job's periodic step. */
   kernelMessages: { perSecond: 300, burst: 8192, waitMaxMs: 10 },
   kernelFloodPauseMs: 1_000,

@@ -115,8 +115,10 @@ await t.test('guard.notify: a flood keeps the newest events, whatever their text
     reason: '',
     detail: '',
   } as EventRecord;
-  const notifier = new Notifier(['sh', '-c', 'echo "$FALCON_DETAIL" >>$0', file], (text) =>
-    warnings.push(text),
+  const notifier = new Notifier(
+    ['sh', '-c', 'echo "$FALCON_DETAIL" >>$0', file],
+    (text) => warnings.push(text),
+    () => false,
   );
   for (let i = 1; i <= 1000; i++) notifier.notify({ ...event, detail: `event\0${i}` });
   const lines = (): string[] => readFileSync(file, 'utf8').trim().split('\n');
@@ -124,7 +126,11 @@ await t.test('guard.notify: a flood keeps the newest events, whatever their text
   t.ok(lines().includes('event 1000'));
   t.match(warnings.splice(0), [/936 events were dropped/]);
 
-  new Notifier(['/bin/true\0'], (text) => warnings.push(text)).notify(event);
+  new Notifier(
+    ['/bin/true\0'],
+    (text) => warnings.push(text),
+    () => false,
+  ).notify(event);
   t.ok(await clock.until(() => warnings.length > 0));
   t.match(warnings, [/^SIDE_JOB_FAILED: guard.notify/], 'an exception does not reach the caller');
 });

@@ -5,26 +5,44 @@ import { runProgram } from '../../lib/job-program.js';
 import { oneLine } from '../../lib/one-line.js';
 import { SideJob } from '../../lib/side-job.js';
 import type { Warn } from '../../lib/side-job.js';
+import { monotonicMs } from '../../lib/time.js';
+import { FlapFilter } from './flap-filter.js';
+import type { Notification } from './flap-filter.js';
 
 export class Notifier {
   private readonly command: readonly string[];
   private readonly warn: Warn;
   private readonly job: SideJob;
-  private readonly waiting: EventRecord[] = [];
+  private readonly filter = new FlapFilter();
+  private readonly follows: () => boolean;
+  private readonly waiting: Notification[] = [];
+  private timer: NodeJS.Timeout | null = null;
   private running = 0;
   private dropped = 0;
 
-  /** `command` is empty if there is no program. */
-  constructor(command: readonly string[], warn: Warn) {
+  /** `command` is empty if there is no program. `follows`: another member is the primary. */
+  constructor(command: readonly string[], warn: Warn, follows: () => boolean) {
+    this.follows = follows;
     this.command = command;
     this.warn = warn;
     this.job = new SideJob('guard.notify', warn, bounds.operatorJobTime);
     this.job.start(() => this.drain());
   }
 
-  /** If too many wait the oldest is dropped, since the newest describes the present. */
   notify(event: EventRecord): void {
     if (this.command.length === 0 || event.decision === 'note') return;
+    this.tick();
+    for (const one of this.filter.take(event, monotonicMs())) this.enqueue(one);
+    this.timer ??= setInterval(() => this.job.run(() => this.tick()), bounds.notifyTickMs).unref();
+  }
+
+  private tick(): void {
+    if (this.follows()) this.filter.forgetProtection();
+    for (const summary of this.filter.tick(monotonicMs())) this.enqueue(summary);
+  }
+
+  /** If too many wait the oldest is dropped, since the newest describes the present. */
+  private enqueue(event: Notification): void {
     if (this.waiting.push(event) > bounds.notifyWaitingMax) {
       this.waiting.shift();
       this.dropped++;
@@ -46,7 +64,7 @@ export class Notifier {
     }
   }
 
-  private async deliver(event: EventRecord): Promise<void> {
+  private async deliver(event: Notification): Promise<void> {
     if (this.dropped > 0)
       this.warn(`guard.notify: ${this.dropped} events were dropped: too many were waiting`);
     this.dropped = 0;
@@ -59,6 +77,7 @@ export class Notifier {
       FALCON_SEVERITY: event.severity,
       FALCON_DETAIL: oneLine(event.detail),
       FALCON_REASON: oneLine(event.reason),
+      FALCON_COUNT: String(event.count),
     };
     const failure = await runProgram(this.job, this.command, { env, limitMs: bounds.guardNotifyMs });
     if (failure !== null) this.warn(`guard.notify: ${failure.detail}`);
