@@ -20,6 +20,7 @@ import { BackupStaging } from '../../src/adapters/snapshot/archive-staging.js';
 import { checkDescription, formatManifest, partsOf } from '../../src/api/archive/manifest.js';
 import type { ImageFormat } from '../../src/api/archive/manifest.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
+import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { freeTargets, readManifest, writeManifest } from '../../src/operations/archive/archive-files.js';
@@ -58,7 +59,7 @@ async function makeBackup(directory: string, format: ImageFormat, vm: object): P
   for (const part of partsOf(description.vm)) {
     const path = `${file}${part.suffix}`;
     const size = part.role === 'disk' ? disks[part.index]!.sizeMiB * mebibyte : 4096;
-    const bytes = part.role === 'cdrom' ? iso : randomBytes(size);
+    const bytes = 'digest' in part ? iso : randomBytes(size);
     // A guest may write what looks like another format.
     if (part.role === 'disk') bytes.write('QFI\xfb\0\0\0\x03', 'latin1');
     contents.set(part.suffix, bytes);
@@ -83,6 +84,7 @@ function restore(
   file: string,
   cluster: Partial<RestoreParams['cluster']> = {},
   onceVerified: () => void = () => undefined,
+  clone?: RestoreParams['clone'],
 ): Promise<void> {
   const hosts = { machines: [], bridges: [], namespaces: true, autoAccelerator: false, unchecked: false };
   const saved = { name: null, nodes: null, fabric: null, durability: null, lan: null, release: null };
@@ -90,7 +92,7 @@ function restore(
   const out = (line: string): void => (line.includes('is intact') ? onceVerified() : undefined);
   return restoreVm(
     directory,
-    { file, cluster: { ...hosts, ...saved, ...cluster }, machine },
+    { file, cluster: { ...hosts, ...saved, ...cluster }, machine, clone },
     { ...quiet, out },
   );
 }
@@ -255,4 +257,41 @@ t.test("a name is free again once its images are removed, and nobody else's file
   t.equal(next(), 'OK');
   writeFileSync(`${file}.manifest.json`, '{"mine": true}');
   t.equal(next(), 'BACKUP_REFUSED');
+});
+
+void t.test('a clone of a protected domain has nothing of its identity', async (t) => {
+  const base = temporaryDirectory(t);
+  const [uuid, macs] = ['c0ffee00-0000-4000-8000-000000000001', ['52:54:00:00:00:01', '52:54:00:00:00:02']];
+  const { file, contents } = await makeBackup(base, 'raw', {
+    ...{ firmware: 'bios', hardware: { uuid }, mac: macs[0], address: '192.0.2.1', moreAddresses: null },
+    moreCards: [{ mac: macs[1], tap: 'vm1', address: '198.51.100.1' }],
+    domain: {
+      ...{ name: 'shop', definition: sha256(iso), machineType: 'pc-i440fx-7.2' },
+      ...{ machine: {}, cpu: {}, topology: {}, rtc: {}, globals: {}, smbios: [{ type: 1, uuid }] },
+      devices: [
+        ...disks.map(({ name }) => ({ driver: 'virtio-blk-pci', drive: name })),
+        { driver: 'e1000', mac: macs[0] },
+      ],
+      added: [{ driver: 'virtio-net-pci', mac: macs[1] }],
+    },
+  });
+  const directory = join(base, 'Staging');
+  await restore(directory, file, {}, undefined, { address: { address: '192.0.2.2', prefix: 25 } });
+  const text = ['falcon.json', 'restored.json']
+    .map((name) => readFileSync(join(directory, name), 'utf8'))
+    .join();
+  t.same(
+    [uuid, ...macs, 'shop', '192.0.2.1', '198.51.100.1'].filter((old) => text.includes(old)),
+    [],
+  );
+  const config = loadConfig(directory);
+  const vm = qemuVmOf(config);
+  t.match(config.cluster, /^staging-/);
+  t.match(vm, {
+    address: '192.0.2.2',
+    prefix: 25,
+    domain: { name: 'staging', smbios: [{ uuid: vm.hardware!.uuid }] },
+  });
+  t.same([vm.moreAddresses, vm.domain!.definition], [[], undefined]);
+  t.ok(readFileSync(join(directory, 'h1/disks/system.raw')).equals(contents.get('')!));
 });

@@ -1,9 +1,10 @@
-import { existsSync } from 'node:fs';
-
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { lacksPrefix } from '../../lib/typed-values.js';
+import type { CloneParams } from '../../operations/create/clone.js';
 import { restoreVm, verifyArchive } from '../../operations/create/restore.js';
-import type { Command } from '../command.js';
+import type { Command, Options, Output } from '../command.js';
 import {
+  addressOf,
   clusterOptions,
   clusterSpecOf,
   describeMachine,
@@ -22,8 +23,8 @@ export const restore: Command = {
   about:
     'Verifies the backup that falcon backup wrote to FILE, and makes the same VM in DIR: its disks, virtual hardware and\n' +
     'addresses. The options choose its hosts, as those of falcon init do. The VM is not started, and falcon up refuses to\n' +
-    'start it beside its original.\n\n' +
-    'FILE may be a repository on this machine: its newest point is restored, or the one that --at chooses.\n' +
+    'start it beside its original, unless it is a clone.\n\n' +
+    'FILE may be a repository, also as [USER@]HOST:/DIRECTORY: its newest point is restored, or the one that --at chooses.\n' +
     'falcon restore FILE --check only verifies a backup. With DIR it also rehearses on the hosts.',
   operand: 'FILE',
   creates: true,
@@ -35,6 +36,12 @@ export const restore: Command = {
     salvage: {
       type: 'boolean',
       help: 'restore what can be read of a damaged backup, and list what is doubtful',
+    },
+    clone: { type: 'boolean', help: 'give the VM new MAC addresses, a new UUID, and the name of DIR' },
+    address: {
+      type: 'string',
+      value: 'ADDRESS/BITS',
+      help: `with --clone: the only IPv4 address that it may use ${saved}`,
     },
     ...atOption,
     ...clusterOptions,
@@ -49,7 +56,7 @@ export const restore: Command = {
   async run(directory, options, output) {
     if (options.flag('check') && options.value('FILE') === null) {
       if (options.flag('salvage')) throw new FalconError('USAGE', '--salvage does not go with --check');
-      await verifyArchive(requireHere(directory), output, choiceOf(options, output));
+      await verifyArchive(directory, output, choiceOf(options, output));
       return exitCodes.ok;
     }
     const { qemu, accelerator, cpuModel } = describeMachine(options);
@@ -57,7 +64,8 @@ export const restore: Command = {
     await restoreVm(
       directory,
       {
-        file: requireHere(options.needed('FILE')),
+        file: options.needed('FILE'),
+        clone: cloneParamsOf(options, output),
         at: choiceOf(options, output),
         salvage: options.flag('salvage'),
         check: options.flag('check'),
@@ -75,11 +83,10 @@ export const restore: Command = {
 };
 
 /** Errors: USAGE. */
-function requireHere(file: string): string {
-  const host = existsSync(file) ? undefined : /^([^/]+):\//.exec(file)?.[1];
-  if (host === undefined) return file;
-  throw new FalconError(
-    'USAGE',
-    `the repository is on ${host}: restore it there, or copy it to this machine`,
-  );
+function cloneParamsOf(options: Options, output: Output): CloneParams | undefined {
+  const hasAddress = options.value('address') !== null;
+  if (hasAddress && !options.flag('clone')) throw new FalconError('USAGE', '--address needs --clone');
+  if (lacksPrefix(options.value('address') ?? ''))
+    output.say('--address has no prefix or netmask: assuming /24');
+  return options.flag('clone') ? { address: hasAddress ? addressOf(options) : null } : undefined;
 }

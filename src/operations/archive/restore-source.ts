@@ -40,8 +40,8 @@ export interface DiskTarget {
 
 export interface RestoreSource {
   readonly manifest: BackupManifest;
-  /** Where to read a part that is no disk; null: it is lost. */
-  locate(part: BackupPart): string | null;
+  /** Where to read a part that is no disk; null: it is lost. It may be fetched to `scratch`, which the caller removes. */
+  locate(part: BackupPart, scratch: string): string | null | Promise<string>;
   /** As a sparse raw file. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
   writeDisk(index: number, target: DiskTarget): Promise<void>;
 }

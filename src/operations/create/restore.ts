@@ -1,41 +1,35 @@
 /** Making a new cluster from a backup. */
-import { mkdirSync, statSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { mkdirSync, rmSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { manifestSuffix, partsOf } from '../../api/archive/manifest.js';
+import { partsOf } from '../../api/archive/manifest.js';
 import type { BackupManifest, BackupPart } from '../../api/archive/manifest.js';
 import { mediaDirectory, openPlace } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
+import { usesNamespaces } from '../../api/host/lifecycle.js';
 import { withoutCpuFeatures } from '../../lib/domain.js';
-import { FalconError } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
-import { Interrupt } from '../../lib/interrupt.js';
-import { Catalog } from '../archive/catalog.js';
-import { OpenedArchive } from '../archive/opened-archive.js';
-import { manifestOf } from '../archive/points.js';
+import { withBackup } from '../archive/opened-backup.js';
+import type { BackupChoice, OpenedBackup } from '../archive/opened-backup.js';
 import type { PointChoice } from '../archive/points.js';
-import { whileUnpruned } from '../archive/repository-directory.js';
-import { verifiedSource } from '../archive/restore-source.js';
-import type { Reader, RestoreSource } from '../archive/restore-source.js';
-import { salvagedSource } from '../archive/salvage.js';
+import type { RestoreSource } from '../archive/restore-source.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
+import { cloneOf } from './clone.js';
+import type { CloneParams } from './clone.js';
 import { describeCluster, makeCluster, refuseUsed, requireHosts, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
-import { dataBytesOf, firstDisks } from './storage.js';
+import { firstDisks } from './storage.js';
+import { clusterNameOf } from './vm-name.js';
 import type { Output } from '../output.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
-export interface RestoreParams {
-  /** The backup's first image, its manifest, or a repository. */
-  readonly file: string;
-  /** Of a repository. Absent: the point that was made last. */
-  readonly at?: PointChoice | undefined;
-  /** Restores what can be read of a damaged backup. */
-  readonly salvage?: boolean;
+export interface RestoreParams extends BackupChoice {
+  /** Absent: the VM keeps its identity. */
+  readonly clone?: CloneParams | undefined;
   /** Only rehearses, and verifies the backup. */
   readonly check?: boolean;
   /** null: as in the backup. */
@@ -54,87 +48,69 @@ export interface RestoreParams {
 
 const salvageReport = 'salvage.json';
 
-/** Reads all of a backup. In a repository it records the damage that it finds. Errors: BACKUP_INVALID, INTERRUPTED. */
-export function verifyArchive(given: string, output: Output, at?: PointChoice): Promise<BackupManifest> {
-  return withBackup(given, at, output, async (reader) => (await verifiedSource(reader)).manifest);
+/** Reads all of a backup. In a repository it records the damage that it finds. Errors: those of withBackup. */
+export function verifyArchive(file: string, output: Output, at?: PointChoice): Promise<BackupManifest> {
+  return withBackup({ file, at }, output, async (backup) => (await backup.verify()).manifest);
 }
 
-/** Does not start the VM. Errors: BACKUP_INVALID, USAGE, INTERRUPTED, those of makeCluster; nothing is left then. */
-export function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
-  return withBackup(params.file, params.at, output, (reader) => restoreFrom(directory, reader, params));
-}
-
-async function withBackup<T>(
-  given: string,
-  at: PointChoice | undefined,
-  output: Output,
-  work: (reader: Reader) => Promise<T>,
-): Promise<T> {
-  const path = firstImage(given);
-  const isRepository = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
-  if (at !== undefined && !isRepository)
-    throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
-  const interrupt = new Interrupt();
-  const read = async (): Promise<T> => {
-    const file = isRepository ? new Catalog(path).choose(at).file : path;
-    const opened = new OpenedArchive(dirname(file));
-    try {
-      return await work({ file, opened, interrupt, output });
-    } finally {
-      opened.close();
-    }
-  };
-  try {
-    return await whileUnpruned(isRepository ? path : dirname(path), interrupt, read);
-  } catch (error) {
-    interrupt.check();
-    throw error;
-  } finally {
-    interrupt.dispose();
-  }
-}
-
-async function restoreFrom(directory: string, reader: Reader, params: RestoreParams): Promise<void> {
-  const { file, opened, interrupt, output } = reader;
+/** Does not start the VM. Errors: those of withBackup and makeCluster; nothing is left then. */
+export async function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
   refuseUsed(directory);
-  const salvaged = params.salvage === true ? await salvagedSource(reader) : null;
-  const manifest = salvaged?.manifest ?? manifestOf(file, opened.locate);
+  await withBackup(params, output, (backup) => restoreFrom(directory, backup, params, output));
+}
+
+async function restoreFrom(
+  directory: string,
+  backup: OpenedBackup,
+  params: RestoreParams,
+  output: Output,
+): Promise<void> {
+  const { clone } = params;
+  const saved = backup.manifest;
   const spec: ClusterSpec = {
     ...params.cluster,
-    name: params.cluster.name ?? manifest.cluster.replace(/-[0-9a-f]{8}$/, ''),
+    name:
+      params.cluster.name ??
+      (clone === undefined
+        ? saved.cluster.replace(/-[0-9a-f]{8}$/, '')
+        : clusterNameOf(basename(resolve(directory)))),
     // A cluster passes through even sizes, and never starts with one.
-    nodes: params.cluster.nodes ?? manifest.nodes | 1,
-    durability: params.cluster.durability ?? manifest.durability,
+    nodes: params.cluster.nodes ?? saved.nodes | 1,
+    durability: params.cluster.durability ?? saved.durability,
   };
+  const manifest = clone === undefined ? saved : { ...saved, vm: cloneOf(saved.vm, spec.name, clone) };
   const described = await describeRestored(directory, manifest, spec, params.machine, output);
   const isCheck = params.check === true;
   const config = await settleCluster(directory, described, spec, output, {
     importedCpu: manifest.vm.cpuModel,
     isCheck,
   });
-  await requireHosts(directory, config, { ...spec, dataBytes: dataBytesOf([{ path: file }]) }, output);
-  const source = salvaged ?? (await verifiedSource(reader));
+  await requireHosts(directory, config, { ...spec, dataBytes: saved.files[0]!.bytes }, output);
+  const source = await backup.verify();
   if (isCheck) return output.out(`the backup can be restored into ${directory}`);
   const fill = async (real: string): Promise<void> => {
     for (const part of partsOf(manifest.vm)) {
       await restorePart({ directory: real, config }, source, part);
-      interrupt.check();
+      backup.requireUndisturbed();
     }
-    opened.requireUnchanged();
-    writeOrigin(real, { from: manifest.cluster, allowTwin: false });
+    // A clone is nobody's twin, but its address is checked as a restored VM's is.
+    writeOrigin(real, { from: clone === undefined ? saved.cluster : config.cluster, allowTwin: false });
   };
   await makeCluster(directory, config, output, fill);
-  if (salvaged !== null && salvaged.doubts.length > 0) {
+  if (backup.doubts.length > 0) {
     const report = join(directory, salvageReport);
-    writeForced(report, `${JSON.stringify(salvaged.doubts, null, 2)}\n`, 'w');
+    writeForced(report, `${JSON.stringify(backup.doubts, null, 2)}\n`, 'w');
     output.out(`it was salvaged from a damaged backup; ${report} lists what is doubtful`);
   }
   for (const twin of await findTwins(openPlace(directory))) output.say(`warning: ${twinText(twin)}`);
-  output.out(`it has the addresses of ${manifest.cluster}; falcon up starts it`);
-}
-
-function firstImage(file: string): string {
-  return resolve(file.endsWith(manifestSuffix) ? file.slice(0, -manifestSuffix.length) : file);
+  if (clone === undefined) return output.out(`it has the addresses of ${saved.cluster}; falcon up starts it`);
+  if (clone.address === null && !usesNamespaces(config))
+    output.say(
+      `warning: it has the IP addresses of ${saved.cluster}; on the same network, clone it with --address`,
+    );
+  output.out(
+    `it is a clone of ${saved.cluster} with the MAC address ${manifest.vm.mac}; falcon up starts it`,
+  );
 }
 
 function restoredBackups(
@@ -184,8 +160,13 @@ async function restorePart(place: ClusterPlace, source: RestoreSource, part: Bac
     mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
     return source.writeDisk(part.index, target);
   }
-  const path = source.locate(part);
-  if (path === null) return;
-  if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
-  else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
+  const scratch = join(place.directory, 'part.partial');
+  try {
+    const path = await source.locate(part, scratch);
+    if (path === null) return;
+    if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
+    else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
+  } finally {
+    rmSync(scratch, { force: true });
+  }
 }

@@ -1,0 +1,126 @@
+/** The backup that a restore reads: a file or a repository of this machine, or a repository of another. */
+import { existsSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
+
+import { manifestSuffix } from '../../api/archive/manifest.js';
+import type { BackupManifest } from '../../api/archive/manifest.js';
+import { parseTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
+import { FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import type { Output } from '../output.js';
+import { stepProgress } from '../progress.js';
+import { Catalog } from './catalog.js';
+import { OpenedArchive } from './opened-archive.js';
+import { openPoint } from './point-link.js';
+import { manifestOf } from './points.js';
+import type { PointChoice } from './points.js';
+import { whileUnpruned } from './repository-directory.js';
+import { verifiedSource } from './restore-source.js';
+import type { RestoreSource } from './restore-source.js';
+import { salvagedSource } from './salvage.js';
+import type { Doubt } from './salvage.js';
+import { Work } from './work.js';
+
+export interface BackupChoice {
+  /** The backup's first image, its manifest, or a repository, which may be `[USER@]HOST:/DIRECTORY`. */
+  readonly file: string;
+  /** Of a repository. Absent: the point that was made last. */
+  readonly at?: PointChoice | undefined;
+  /** Restores what can be read of a damaged backup. */
+  readonly salvage?: boolean;
+}
+
+export interface OpenedBackup {
+  readonly manifest: BackupManifest;
+  /** What a salvage could not prove intact, once the source was read. */
+  readonly doubts: readonly Doubt[];
+  /** Reads all of it, unless it is salvaged. */
+  verify(): Promise<RestoreSource>;
+  /** Throws after a signal, or if a file was written since it was opened. */
+  requireUndisturbed(): void;
+}
+
+/** Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE, USAGE, INTERRUPTED. */
+export async function withBackup<T>(
+  choice: BackupChoice,
+  output: Output,
+  work: (backup: OpenedBackup) => Promise<T>,
+): Promise<T> {
+  const { file } = choice;
+  const target = existsSync(file) || !/^[^/]+:\//.test(file) ? null : parseTarget(file);
+  const interrupt = new Interrupt();
+  try {
+    const job = { choice, interrupt, output, work };
+    return await (target === null ? withLocal(job) : withRemote(target, job));
+  } catch (error) {
+    interrupt.check();
+    throw error;
+  } finally {
+    interrupt.dispose();
+  }
+}
+
+interface Job<T> {
+  readonly choice: BackupChoice;
+  readonly interrupt: Interrupt;
+  readonly output: Output;
+  readonly work: (backup: OpenedBackup) => Promise<T>;
+}
+
+function withLocal<T>({ choice, interrupt, output, work }: Job<T>): Promise<T> {
+  const { file: given, at } = choice;
+  const path = resolve(given.endsWith(manifestSuffix) ? given.slice(0, -manifestSuffix.length) : given);
+  const isRepository = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  if (at !== undefined && !isRepository)
+    throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
+  return whileUnpruned(isRepository ? path : dirname(path), interrupt, async () => {
+    const file = isRepository ? new Catalog(path).choose(at).file : path;
+    const opened = new OpenedArchive(dirname(file));
+    try {
+      const reader = { file, opened, interrupt, output };
+      const salvaged = choice.salvage === true ? await salvagedSource(reader) : null;
+      return await work({
+        manifest: salvaged?.manifest ?? manifestOf(file, opened.locate),
+        doubts: salvaged?.doubts ?? [],
+        verify: async () => salvaged ?? (await verifiedSource(reader)),
+        requireUndisturbed() {
+          interrupt.check();
+          opened.requireUnchanged();
+        },
+      });
+    } finally {
+      opened.close();
+    }
+  });
+}
+
+async function withRemote<T>(target: ArchiveTarget, { choice, interrupt, output, work }: Job<T>): Promise<T> {
+  if (choice.salvage === true)
+    throw new FalconError(
+      'USAGE',
+      `--salvage needs the files: run it on ${target.ssh}, or copy the repository here`,
+    );
+  const onProgress = stepProgress(interrupt, output);
+  const context = { work: new Work(onProgress), warn: output.say };
+  const point = await openPoint({ target, host: null }, choice.at, context, interrupt);
+  const { manifest } = point;
+  const source: RestoreSource = {
+    manifest,
+    locate: ({ suffix }, scratch) => point.saveFile(suffix, scratch).then(() => scratch),
+    async writeDisk(index, { path, bytes }) {
+      const step = `copying ${manifest.vm.disks[index]!.name} from ${target.ssh}`;
+      await point.saveFile(manifest.files[index]!.suffix, path, (done) => onProgress(step, done, bytes));
+    },
+  };
+  const verify = async (): Promise<RestoreSource> => {
+    await point.verify();
+    output.out(`the backup of ${manifest.cluster} from ${manifest.createdAt} is intact`);
+    return source;
+  };
+  try {
+    return await work({ manifest, doubts: [], verify, requireUndisturbed: () => interrupt.check() });
+  } finally {
+    point.close();
+  }
+}
