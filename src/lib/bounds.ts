@@ -275,12 +275,16 @@ export const defaultBounds = {
   backupClockSkewMs: 3_600_000,
   /** Retention keeps the backup points of the last day, up to so many. */
   backupRecentPoints: 96,
+  /** A closed repository keeps all points for an hour, and so many of each hour for a day. */
+  backupClosedPointsPerHour: 4,
   /** Each of its rules keeps up to so many more points that follow a jump of the clock. */
   backupJumpsKept: 8,
   /** After so many similar gaps between points, the next one is no jump. */
   backupSimilarGaps: 3,
   /** A backing chain has at most so many images. Then a backup is full again. */
   backupChainMax: 200,
+  /** In a chain of so many images all expired points are merged, since that costs less than a full backup. */
+  backupChainCrowded: 195,
   /** So many expired points in a row are merged, whatever their dates. */
   backupExpiredLayersMax: 32,
   /** On a target that is filling up, the full image is rewritten for changes of this share of its size. */
@@ -298,8 +302,9 @@ export const defaultBounds = {
   backupChecksMaxBytes: 4 * 1024 * 1024,
   /** A larger history of a point's disks counts as damaged, so the next backup is a full one. */
   backupHistoryMaxBytes: 128 * 1024 * 1024,
-  /** So many chunks of 1 MiB are requested ahead over a link, which covers its round trip. */
+  /** So many chunks of 1 MiB are requested ahead over a link, which covers its round trip. A receiver holds up to so many. */
   backupChunksAhead: 32,
+  backupChunksAheadMax: 64,
   /** The rate limit makes up for a pause of at most this length. */
   backupBurstMs: 250,
   /** A salvage prints so many doubtful ranges of a disk. Its report has all. */

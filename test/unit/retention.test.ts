@@ -21,6 +21,7 @@ class Model {
   read = 0;
   longest = 0;
   retention = { keepDaily: 7, keepWeekly: 4 };
+  isClosed = false;
   private readonly sizes: { readonly full: number; readonly disk: number };
 
   constructor(sizes = { full: 100, disk: 100 }) {
@@ -55,7 +56,8 @@ class Model {
       complete: true,
     });
     this.longest = Math.max(this.longest, this.all.length);
-    for (const point of expired(this.listed, this.retention)) Object.assign(point, { expired: true });
+    for (const point of expired(this.listed, this.retention, this.isClosed))
+      Object.assign(point, { expired: true });
     for (let run; (run = dueMerges(this.all, Infinity)[0]) !== undefined;) {
       const merged = Math.min(bytesOf(run), this.sizes.disk);
       this.written += merged;
@@ -138,8 +140,32 @@ void t.test(
   },
 );
 
-void t.test('a backup each minute needs no new chain', async (t) => {
-  t.ok(new Model({ full: 1e6, disk: 1e6 }).run(monday, 2000, 60_000).longest < bounds.backupChainMax);
+for (const isClosed of [false, true]) {
+  const name = `a backup each minute keeps hourly points and needs no new chain, ${isClosed ? 'closed' : 'open'}`;
+  void t.test(name, async (t) => {
+    const model = Object.assign(new Model({ full: 1e6, disk: 1e6 }), { isClosed });
+    // Months of daily points have left expired ones in the chain.
+    const begun = model.run(monday - hour / 2, 230, day).times.at(-1)! + hour;
+    const { times, longest } = model.run(begun, 48 * 60, 60_000);
+    const hours = Array.from({ length: 24 }, (_, index) => begun + (24 + index) * hour);
+    t.same(
+      hours.filter((at) => !times.includes(at)),
+      [],
+    );
+    t.ok(longest < bounds.backupChainMax, `${longest} images`);
+  });
+}
+
+void t.test('in a closed repository a flood of points expires nothing early', async (t) => {
+  const keptAfter = (isClosed: boolean, flood: number): number[] => {
+    const model = Object.assign(new Model(), { isClosed }).run(monday, 10, day);
+    const end = model.run(model.times.at(-1)! + hour, 96, hour / 4).times.at(-1)!;
+    model.run(end + 1000, flood, 1000).add(end + hour / 4);
+    return model.times.filter((at) => at <= end);
+  };
+  t.same(keptAfter(true, 300), keptAfter(true, 0));
+  t.same(keptAfter(true, 0), keptAfter(false, 0));
+  t.ok(keptAfter(false, 300).length < keptAfter(false, 0).length, 'unlike in an open one');
 });
 
 void t.test('the rate limit allows only a short burst, also after a pause', async (t) => {

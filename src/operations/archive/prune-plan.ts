@@ -1,11 +1,11 @@
 /**
  * Which expired points are deleted, and which are merged when. Pure.
  *
- * An expired point stays as a backing file until a merge is worth its cost. A day's points are merged once, into the first of the
- * next day, and a week's likewise. The full image is rewritten when the changes to merge into it are as large as itself.
+ * An expired point stays as a backing file until a merge is worth its cost. An hour's points are merged once, into the first of the
+ * next hour, and a day's and a week's likewise. The full image is rewritten when the changes to merge into it are as large as itself.
  */
 import { bounds } from '../../lib/bounds.js';
-import { dayOf, weekOf } from './retention.js';
+import { dayOf, hourOf, weekOf } from './retention.js';
 
 export interface Layer {
   readonly name: string;
@@ -57,14 +57,19 @@ export function dueMerges<L extends Layer>(layers: readonly L[], freeBytes: numb
   const byName = new Map(layers.map((layer) => [layer.name, layer]));
   const rankOf = ({ at, parents }: L): number => {
     const before = byName.get(parents[0] ?? '')?.at;
-    if (before === undefined || weekOf(before) !== weekOf(at)) return 2;
-    return dayOf(before) === dayOf(at) ? 0 : 1;
+    if (before === undefined || weekOf(before) !== weekOf(at)) return 3;
+    if (dayOf(before) !== dayOf(at)) return 2;
+    return hourOf(before) === hourOf(at) ? 0 : 1;
   };
+  const chain = new Set(layers.slice(-1));
+  for (const layer of chain) chain.add(byName.get(layer.parents[0] ?? '') ?? layer);
+  const isCrowded = chain.size >= bounds.backupChainCrowded;
   return runsOf(layers)
     .flatMap((run) => [
       ...(isFullDue(run, freeBytes) ? [run] : []),
       ...run.map((_top, index) => endedPeriod(run, index, rankOf)),
       ...(run.length > bounds.backupExpiredLayersMax ? [withoutLargest(run)] : []),
+      ...(isCrowded && chain.has(run[0]!) ? [run.filter(({ parents }) => parents.length > 0)] : []),
     ])
     .filter((run) => run.length > 1 && run[0]!.complete);
 }
@@ -86,7 +91,7 @@ function isFullDue(run: Run<Layer>, freeBytes: number): boolean {
   return last.parents.length === 0 && bytesOf(run) - last.bytes >= share * last.bytes;
 }
 
-/** If `run[top]` is the first of a day or a week: it, and the expired points of the period before, except the first of those. */
+/** If `run[top]` is the first of an hour, a day or a week: it, and the expired points of the period before, except the first of those. */
 function endedPeriod<L extends Layer>(run: Run<L>, top: number, rankOf: (layer: L) => number): Run<L> {
   const rank = rankOf(run[top]!);
   let end = top + 1;

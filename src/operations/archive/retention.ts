@@ -18,10 +18,12 @@ export interface Timed {
   readonly timing: Timing;
 }
 
-const dayMs = 86_400_000;
+const hourMs = 3_600_000;
+const dayMs = 24 * hourMs;
 const weekMs = 7 * dayMs;
 
 /** In UTC. Weeks begin on Monday, and 1970 began on a Thursday. */
+export const hourOf = (at: number): number => Math.floor(at / hourMs);
 export const dayOf = (at: number): number => Math.floor(at / dayMs);
 export const weekOf = (at: number): number => Math.floor((dayOf(at) + 3) / 7);
 
@@ -58,35 +60,46 @@ function longestRecurring(gaps: readonly number[]): number {
 }
 
 /**
- * `points`: the oldest first. Kept are those of the last 24 hours, and the first of each of the last days and weeks that have any.
+ * `points`: the oldest first. Kept are the recent ones, and the first of each of the last days and weeks that have any.
  * A point that cannot be restored never takes the place of one that can.
  */
 export function expired<Point extends Timed & { readonly problem: string | null }>(
   points: readonly Point[],
   retention: Retention,
+  isClosed = false,
 ): Point[] {
   const good = points.filter(({ problem }) => problem === null);
-  const kept = new Set([...keptOf(points, retention), ...keptOf(good, retention)]);
+  const kept = new Set([...keptOf(points, retention, isClosed), ...keptOf(good, retention, isClosed)]);
   return points.filter((point) => !kept.has(point));
 }
 
-function keptOf(points: readonly Timed[], { keepDaily, keepWeekly }: Retention): Timed[] {
+function keptOf(points: readonly Timed[], { keepDaily, keepWeekly }: Retention, isClosed: boolean): Timed[] {
   const ageMs = (point: Timed): number => repositoryTime(points.at(-1)!) - repositoryTime(point);
   const firstOfLast = (count: number, periodOf: (at: number) => number, periodMs: number): Timed[] => {
-    const firsts = points.filter(
-      ({ at }, index) => index === 0 || periodOf(points[index - 1]!.at) !== periodOf(at),
-    );
+    const firsts = firstsOf(points, periodOf, 1);
     // A jump to the end of a day or a week makes a short one.
     return [...lastOf(firsts, count), ...firsts.filter((point) => ageMs(point) < (count - 1) * periodMs)];
   };
+  const within = (spanMs: number, some: readonly Timed[]): Timed[] =>
+    some.filter((point) => ageMs(point) < spanMs);
+  // In a closed repository nothing counts from the newest point back, so no number of points can displace an earlier one.
+  const recent = isClosed
+    ? [within(hourMs, points), within(dayMs, firstsOf(points, hourOf, bounds.backupClosedPointsPerHour))]
+    : [points, firstsOf(points, hourOf, 1)].map((some) =>
+        lastOf(within(dayMs, some), bounds.backupRecentPoints),
+      );
   return [
-    ...lastOf(
-      points.filter((point) => ageMs(point) < dayMs),
-      bounds.backupRecentPoints,
-    ),
+    ...recent.flat(),
     ...firstOfLast(keepDaily, dayOf, dayMs),
     ...firstOfLast(keepWeekly, weekOf, weekMs),
   ];
+}
+
+/** The first `count` points of each period. */
+function firstsOf(points: readonly Timed[], periodOf: (at: number) => number, count: number): Timed[] {
+  return points.filter(
+    ({ at }, index) => index < count || periodOf(points[index - count]!.at) !== periodOf(at),
+  );
 }
 
 /** Those that follow a jump are not counted, up to a bound. */
