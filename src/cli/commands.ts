@@ -57,6 +57,7 @@ const tasks: Readonly<Record<string, Modules>> = {
     'points remove': () => import('./commands/points.js'),
     'points receive': () => import('./commands/points.js'),
     'points send': () => import('./commands/points.js'),
+    'points restricted': () => import('./commands/points-restricted.js'),
     restore: () => import('./commands/restore.js'),
   },
   'Maintain replicas': {

@@ -7,6 +7,7 @@ import { parseBytes } from '../lib/typed-values.js';
 import { isPointLabel, pointOfName, requirePointLabel } from '../operations/archive/points.js';
 import type { PointChoice } from '../operations/archive/points.js';
 import type { RepositoryOrder } from '../operations/archive/repository.js';
+import type { Retention } from '../operations/archive/retention.js';
 import type { Options, OptionSpecs, Output } from './command.js';
 import { isLocalTime, parseSince } from './since.js';
 
@@ -24,6 +25,10 @@ export const repositoryOptions = {
     value: 'ID',
     help: 'as a schedule: require the repository with this id, and verify a part of it',
   },
+} as const satisfies OptionSpecs;
+
+export const continueOption = {
+  continue: { type: 'boolean', help: 'take over the repository of the cluster that ran this VM before' },
 } as const satisfies OptionSpecs;
 
 export const atOption = {
@@ -54,17 +59,31 @@ export function countOf(options: Options, name: keyof typeof retentionOptions): 
   throw new FalconError('USAGE', `--${name} must be a number from 0 to 999, not ${JSON.stringify(text)}`);
 }
 
-/** Errors: USAGE. */
-export function repositoryOrderOf(options: Options): Omit<RepositoryOrder, 'cluster'> {
+/** null: all points are kept. Errors: USAGE. */
+export function retentionOf(options: Options): Retention | null {
   const [keepDaily, keepWeekly] = [countOf(options, 'keep-daily'), countOf(options, 'keep-weekly')];
   if ((keepDaily === null) !== (keepWeekly === null))
     throw new FalconError('USAGE', 'give both --keep-daily and --keep-weekly, or neither to keep all points');
-  const retention = keepDaily === null || keepWeekly === null ? null : { keepDaily, keepWeekly };
+  return keepDaily === null || keepWeekly === null ? null : { keepDaily, keepWeekly };
+}
+
+/** Of `falcon points receive`. Errors: USAGE. */
+export function receiveOrderOf(options: Options): RepositoryOrder {
+  const [mac, uuid = null] = options.value('continue')?.split(',') ?? [];
+  return {
+    cluster: options.needed('cluster'),
+    ...repositoryOrderOf(options),
+    ...(mac !== undefined && { continues: { mac, uuid } }),
+  };
+}
+
+/** Errors: USAGE. */
+export function repositoryOrderOf(options: Options): Omit<RepositoryOrder, 'cluster'> {
   const name = options.value('name');
   return {
     id: options.value('repository-id'),
     full: options.flag('full'),
-    retention,
+    retention: retentionOf(options),
     ...(name !== null && { name: requirePointLabel(name) }),
   };
 }

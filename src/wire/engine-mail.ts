@@ -48,6 +48,9 @@ export const diskChangeProtocol = 14;
 /** From this protocol on, a configuration can name root ports with hot-plug. */
 export const sparePortProtocol = 14;
 
+/** From this protocol on, `falcon backup --stream` can send deltas. */
+export const deltaBackupProtocol = 14;
+
 /** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
 export const largeGuestProtocol = 12;
 

@@ -49,8 +49,14 @@ export function shows(chain: string, raw: string): boolean {
   }
 }
 
-/** Sets FALCON_SSH to a program that runs its command on this machine, unless the returned file exists. */
-export function sshToHere(t: Parameters<typeof temporaryDirectory>[0]): string {
+/**
+ * Sets FALCON_SSH to a program that runs its command on this machine, unless the returned file exists. `login`: the shell line that
+ * stands for sshd, which has the command in SSH_ORIGINAL_COMMAND.
+ */
+export function sshToHere(
+  t: Parameters<typeof temporaryDirectory>[0],
+  login = 'exec sh -c "$SSH_ORIGINAL_COMMAND"',
+): string {
   const folder = temporaryDirectory(t);
   const script = (name: string, body: string): void =>
     writeFileSync(join(folder, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
@@ -60,7 +66,8 @@ export function sshToHere(t: Parameters<typeof temporaryDirectory>[0]): string {
     `[ ! -e "${folder}/away" ] || { echo "No route to host" >&2; exit 255; }
 for command; do :; done
 printf Welcome
-PATH="${folder}:$PATH" exec sh -c "$command"`,
+export PATH="${folder}:$PATH" SSH_ORIGINAL_COMMAND="$command"
+${login}`,
   );
   process.env['FALCON_SSH'] = join(folder, 'ssh');
   t.teardown(() => void delete process.env['FALCON_SSH']);

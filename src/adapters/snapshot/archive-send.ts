@@ -15,6 +15,7 @@ import { clusterBytes } from './archive-filter.js';
 import { ArchiveSnapshot, mapImage } from './archive-snapshot.js';
 import type { ArchiveSource, WhileStill } from './archive-snapshot.js';
 import { BackupSender } from './archive-stream.js';
+import type { ChunkDigests } from './delta-reference.js';
 import { divide } from './ranges.js';
 import type { Division } from './ranges.js';
 import { bounds } from '../../lib/bounds.js';
@@ -36,6 +37,8 @@ export interface SendOptions {
   /** No guest runs, so there is no snapshot. */
   readonly stopped?: boolean;
   readonly whileStill?: WhileStill;
+  /** Of a receiver that takes deltas. */
+  readonly digests?: AsyncIterator<ChunkDigests> | undefined;
   /** Called just after the snapshot, with the size of each disk. */
   readonly plan: (sizes: readonly number[]) => Promise<SendPlan>;
   /** Throws to abort, as it must if anything but the guest has written to the disks. */
@@ -52,7 +55,7 @@ export async function sendArchive(
   options: SendOptions,
 ): Promise<void> {
   const snapshot = options.stopped === true ? null : new ArchiveSnapshot(source);
-  const sender = new BackupSender(sink);
+  const sender = new BackupSender(sink, options.digests);
   try {
     const disks = new DiskSender(source, snapshot, sender, options);
     const { attachments } = await disks.send().finally(() => snapshot?.close());
@@ -146,13 +149,9 @@ class DiskSender {
         this.cursors[index]!.read = end;
         this.advance();
       };
-      await withFile(path, async (handle) => {
-        for (const piece of pieces[index]!) {
-          if (piece.data)
-            await this.sender.copy(index, piece, { handle, offset: piece.start, fresh }, onChunk);
-          else await this.sendZeros(index, piece);
-        }
-      });
+      const extents = pieces[index]!.filter(({ data }) => data).map((one) => ({ ...one, offset: one.start }));
+      await withFile(path, (handle) => this.sender.copy(index, extents, { handle, fresh }, onChunk));
+      for (const hole of pieces[index]!.filter(({ data }) => !data)) await this.sendZeros(index, hole);
     }
   }
 
@@ -160,14 +159,16 @@ class DiskSender {
     for (const index of this.source.disks.keys()) {
       const image = files.undoImage(index);
       const extents = (await mapImage(image, 'qcow2')).filter(({ present }) => present);
-      await withFile(image, async (handle) => {
-        for (const extent of extents) {
-          const { zero, offset } = extent;
-          if (zero) await this.sendZeros(index, extent);
-          else if (offset === undefined) throw new Error(`${image} has a cluster without an offset`);
-          else await this.sender.copy(index, extent, { handle, offset, fresh: false }, () => this.advance());
-        }
-      });
+      const data = extents
+        .filter(({ zero }) => !zero)
+        .map(({ start, length, offset }) => {
+          if (offset === undefined) throw new Error(`${image} has a cluster without an offset`);
+          return { start, length, offset };
+        });
+      await withFile(image, (handle) =>
+        this.sender.copy(index, data, { handle, fresh: false }, () => this.advance()),
+      );
+      for (const extent of extents.filter(({ zero }) => zero)) await this.sendZeros(index, extent);
     }
   }
 
@@ -230,8 +231,8 @@ function sendAttachment(
   attachment: NonNullable<Attachment>,
 ): Promise<void> {
   if (typeof attachment !== 'string') return sender.put(file, attachment);
-  const range = { start: 0, length: sizeOf(attachment) };
-  return withFile(attachment, (handle) => sender.copy(file, range, { handle, offset: 0, fresh: true }));
+  const whole = { start: 0, length: sizeOf(attachment), offset: 0 };
+  return withFile(attachment, (handle) => sender.copy(file, [whole], { handle, fresh: true }));
 }
 
 function sizeOf(attachment: NonNullable<Attachment>): number {

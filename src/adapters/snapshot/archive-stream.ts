@@ -3,6 +3,9 @@
  *
  * The disks are sent as they are read, then the snapshot's undo clusters, which roll them back to one instant. A marker comes
  * first, since a login shell may print something, and the SHA-256 of all frames comes last.
+ *
+ * Over a link, and from protocol 14 on, data travels as deltas (page-delta.ts): the sender asks for the digests of each chunk some
+ * chunks ahead, and gets them by a second channel.
  */
 import { createHash } from 'node:crypto';
 import type { FileHandle } from 'node:fs/promises';
@@ -10,17 +13,24 @@ import type { Writable } from 'node:stream';
 
 import { z } from 'zod';
 
+import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Range } from './archive-filter.js';
+import { DeltaReference } from './delta-reference.js';
+import type { ChunkDigests, DeltaSource } from './delta-reference.js';
 import type { ImageWriter } from './image-writer.js';
+import { decompress, encodeDelta } from './page-delta.js';
+import { chunksOf } from './ranges.js';
 
 const marker = Buffer.from('\nfalcon-backup-stream 1\n');
 const greetingMaxBytes = 64 * 1024;
 /** u16 type, u16 file, u32 length, u64 offset. */
 const headerBytes = 16;
-const frameTypes = { begin: 1, data: 2, zeros: 3, end: 4 } as const;
+const frameTypes = { begin: 1, data: 2, zeros: 3, end: 4, ask: 5, delta: 6 } as const;
 const chunkBytes = mebibyte;
+/** Of data that does not compress, a delta is a little longer than its chunk. */
+const deltaMaxBytes = 2 * chunkBytes;
 const zeros = Buffer.alloc(chunkBytes);
 
 /** Releases before protocol 12 send the first two alone. */
@@ -38,12 +48,20 @@ const headSchema = z.object({
 
 export type StreamHead = z.infer<typeof headSchema>;
 
+/** A range of a file, and where the sender reads it. */
+export interface Extent extends Range {
+  readonly offset: number;
+}
+
 export class BackupSender {
   private readonly sink: Writable;
+  private readonly digests: AsyncIterator<ChunkDigests> | null;
   private readonly hash = createHash('sha256');
   private onClose = (): void => undefined;
 
-  constructor(sink: Writable) {
+  /** `digests`: the receiver's answers; null: data is sent as it is. */
+  constructor(sink: Writable, digests: AsyncIterator<ChunkDigests> | null = null) {
+    this.digests = digests;
     // A stream that is destroyed does not call back a write that waits for its reader.
     this.sink = sink.once('close', () => this.onClose());
   }
@@ -54,31 +72,28 @@ export class BackupSender {
   }
 
   /**
-   * Sends `range` of a file from `from`, where it begins at `fromOffset`. `fresh`: the range reads as zeros so far, so
-   * an empty frame stands for them, which only tells the receiver that the sender lives.
+   * Sends `extents` of a file in their order. `fresh`: they read as zeros so far, so an empty frame stands for zeros, which only
+   * tells the receiver that the sender lives.
    */
   async copy(
     file: number,
-    range: Range,
-    from: { readonly handle: FileHandle; readonly offset: number; readonly fresh: boolean },
+    extents: readonly Extent[],
+    { handle, fresh }: { readonly handle: FileHandle; readonly fresh: boolean },
     onChunk: (end: number) => void = () => undefined,
   ): Promise<void> {
-    for (let done = 0; done < range.length;) {
-      const buffer = Buffer.allocUnsafe(Math.min(chunkBytes, range.length - done));
-      const { bytesRead } = await from.handle.read(buffer, 0, buffer.length, from.offset + done);
-      if (bytesRead === 0) throw new FalconError('BACKUP_FAILED', 'a file has become shorter');
-      const chunk = buffer.subarray(0, bytesRead);
-      const start = range.start + done;
-      if (!chunk.equals(zeros.subarray(0, bytesRead))) await this.frame(frameTypes.data, file, start, chunk);
-      else await this.header(frameTypes.zeros, file, start, from.fresh ? 0 : bytesRead);
-      done += bytesRead;
-      onChunk(range.start + done);
+    for await (const [extent, digests] of this.requested(file, extents)) {
+      const { start, length } = extent;
+      const chunk = await readExtent(handle, extent);
+      if (digests === null && chunk.equals(zeros.subarray(0, length)))
+        await this.header(frameTypes.zeros, file, start, fresh ? 0 : length);
+      else await this.data(file, start, chunk, digests);
+      onChunk(start + length);
     }
   }
 
   async put(file: number, bytes: Buffer, start = 0): Promise<void> {
-    for (let at = 0; at < bytes.length; at += chunkBytes)
-      await this.frame(frameTypes.data, file, start + at, bytes.subarray(at, at + chunkBytes));
+    for await (const [chunk, digests] of this.requested(file, [{ start, length: bytes.length, offset: 0 }]))
+      await this.data(file, chunk.start, bytes.subarray(chunk.offset, chunk.offset + chunk.length), digests);
   }
 
   async zero(file: number, { start, length }: Range): Promise<void> {
@@ -88,6 +103,41 @@ export class BackupSender {
 
   end(): Promise<void> {
     return this.frame(frameTypes.end, 0, 0, this.hash.copy().digest());
+  }
+
+  /** Yields each chunk when it is due, with the receiver's digests; null: it takes no deltas. */
+  private async *requested(
+    file: number,
+    extents: readonly Extent[],
+  ): AsyncGenerator<[Extent, Buffer | null]> {
+    const asked: Extent[] = [];
+    for (const extent of extents) {
+      for (const range of chunksOf(extent, chunkBytes)) {
+        const chunk = { ...range, offset: extent.offset + range.start - extent.start };
+        if (this.digests === null) {
+          yield [chunk, null];
+          continue;
+        }
+        await this.header(frameTypes.ask, file, chunk.start, chunk.length);
+        if (asked.push(chunk) >= bounds.backupChunksAhead) yield [asked.shift()!, await this.nextDigests()];
+      }
+    }
+    for (const chunk of asked) yield [chunk, await this.nextDigests()];
+  }
+
+  private async nextDigests(): Promise<Buffer> {
+    const next = await new Promise<IteratorResult<ChunkDigests, unknown>>((resolve, reject) => {
+      this.onClose = () => reject(receiverGone());
+      if (this.sink.destroyed) this.onClose();
+      this.digests!.next().then(resolve, reject);
+    });
+    if (next.done === true) throw receiverGone();
+    return decompress(next.value.digests, chunkBytes);
+  }
+
+  private async data(file: number, start: number, chunk: Buffer, digests: Buffer | null): Promise<void> {
+    if (digests === null) await this.frame(frameTypes.data, file, start, chunk);
+    else await this.frame(frameTypes.delta, file, start, await encodeDelta(chunk, digests));
   }
 
   private async frame(type: number, file: number, offset: number, payload: Buffer): Promise<void> {
@@ -108,13 +158,29 @@ export class BackupSender {
 
   private write(bytes: Buffer): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.onClose = () => reject(new FalconError('BACKUP_FAILED', 'the receiver has gone'));
+      this.onClose = () => reject(receiverGone());
       this.sink.write(bytes, (error) => (error ? reject(error) : resolve()));
     });
   }
 }
 
+function receiverGone(): FalconError {
+  return new FalconError('BACKUP_FAILED', 'the receiver has gone');
+}
+
+async function readExtent(handle: FileHandle, { length, offset }: Extent): Promise<Buffer> {
+  const buffer = Buffer.allocUnsafe(length);
+  for (let done = 0; done < length;) {
+    const { bytesRead } = await handle.read(buffer, done, length - done, offset + done);
+    if (bytesRead === 0) throw new FalconError('BACKUP_FAILED', 'a file has become shorter');
+    done += bytesRead;
+  }
+  return buffer;
+}
+
 export interface BackupReceiver {
+  /** Absent: the stream must have no deltas. */
+  readonly deltas?: DeltaSource | undefined;
   /** Called once, before any `open`. */
   begin(head: StreamHead): void;
   open(file: number, bytes: number): Promise<ImageWriter>;
@@ -131,6 +197,7 @@ export async function receiveBackup(stream: AsyncIterable<Buffer>, receiver: Bac
   const head = headSchema.parse(JSON.parse(first.payload.toString()));
   receiver.begin(head);
   const writers: ImageWriter[] = [];
+  const reference = receiver.deltas && new DeltaReference(receiver.deltas);
   try {
     for (const [file, bytes] of head.sizes.entries()) writers.push(await receiver.open(file, bytes));
     for (let received = 0; ; receiver.onProgress(received)) {
@@ -139,14 +206,19 @@ export async function receiveBackup(stream: AsyncIterable<Buffer>, receiver: Bac
       if (type === frameTypes.end && payload.equals(expected)) break;
       if (type === frameTypes.end) throw damaged('its checksum does not match');
       const writer = writers[file];
-      if (writer === undefined || offset + payload.length > head.sizes[file]!)
+      const isOfDelta = type === frameTypes.ask || type === frameTypes.delta;
+      if (isOfDelta && reference === undefined) throw damaged('it has deltas');
+      const bytes = type === frameTypes.delta ? await reference!.apply(file, offset, payload) : payload;
+      if (writer === undefined || offset + bytes.length > head.sizes[file]!)
         throw damaged('a write is out of bounds');
-      if (payload.length === 0) continue;
-      if (type === frameTypes.zeros) await writer.zero(offset, payload.length);
-      else await writer.write(offset, payload).then(() => (received += payload.length));
+      if (bytes.length === 0) continue;
+      if (type === frameTypes.ask) await reference!.answer(file, { start: offset, length: bytes.length });
+      else if (type === frameTypes.zeros) await writer.zero(offset, bytes.length);
+      else await writer.write(offset, bytes).then(() => (received += bytes.length));
     }
     for (const writer of writers) await writer.finish();
   } finally {
+    await reference?.release();
     for (const writer of writers) await writer.release();
   }
 }
@@ -187,12 +259,14 @@ class FrameReader {
   async next(): Promise<Frame> {
     const header = await this.take(headerBytes);
     const [type, length] = [header.readUInt16LE(0), header.readUInt32LE(4)];
-    if (length > chunkBytes) throw damaged('a frame is too long');
+    if (length > (type === frameTypes.delta ? deltaMaxBytes : chunkBytes))
+      throw damaged('a frame is too long');
+    const hasPayload = type !== frameTypes.zeros && type !== frameTypes.ask;
     return {
       type,
       file: header.readUInt16LE(2),
       offset: Number(header.readBigUInt64LE(8)),
-      payload: type === frameTypes.zeros ? zeros.subarray(0, length) : await this.take(length),
+      payload: hasPayload ? await this.take(length) : zeros.subarray(0, length),
     };
   }
 

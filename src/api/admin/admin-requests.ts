@@ -231,7 +231,13 @@ export const adminRequests = {
   },
   'backup-target': {
     description: 'Open or make the repository of a schedule from this host, which then accepts that target.',
-    params: z.object({ target: targetSchema.describe('A directory, or `[USER@]HOST:/DIRECTORY`.') }),
+    params: z.object({
+      target: targetSchema.describe('A directory, or `[USER@]HOST:/DIRECTORY`.'),
+      continue: z
+        .boolean()
+        .default(false)
+        .describe('Take the repository over from an earlier cluster of this VM.'),
+    }),
     result: returns<{ readonly repository: string }>('`{repository}`: its id'),
   },
   'backup-schedule': {

@@ -4,7 +4,12 @@ import { isHeard, isServing } from './status.js';
 import type { PeerStatus, ReplicaStatus } from './status.js';
 
 export { isRunning } from '../../guest/verdict.js';
-export { diskChangeProtocol, sparePortProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+export {
+  deltaBackupProtocol,
+  diskChangeProtocol,
+  sparePortProtocol,
+  verdictProtocol,
+} from '../../wire/engine-mail.js';
 
 /** Whether the replica has a consistent guest, which may still be booting. */
 export function hasRunningGuest({ guest }: Pick<ReplicaStatus, 'guest'>): boolean {

@@ -1,23 +1,42 @@
 import { resolve } from 'node:path';
+import { createInterface } from 'node:readline';
 import { json } from 'node:stream/consumers';
 
 import { parseTarget } from '../../api/archive/target.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { backUp } from '../../operations/archive/archive.js';
 import type { ArchiveDestination, ArchiveParams } from '../../operations/archive/archive.js';
+import { parseDigests } from '../../operations/archive/digest-channel.js';
+import { machineIdentity } from '../../operations/archive/repository-directory.js';
 import { openTarget } from '../../operations/archive/repository-link.js';
 import { baseSchema } from '../../operations/archive/repository.js';
 import { runScheduled } from '../../operations/archive/schedule.js';
 import { Work } from '../../operations/archive/work.js';
 import type { Command, Options } from '../command.js';
-import { rateOf, rateOption, repositoryOptions, repositoryOrderOf } from '../repository-options.js';
+import {
+  continueOption,
+  rateOf,
+  rateOption,
+  repositoryOptions,
+  repositoryOrderOf,
+} from '../repository-options.js';
 
 /** The options that each destination takes. */
 const destinations: Readonly<Record<string, readonly string[]>> = {
   to: ['download', 'format', 'rate', 'node', 'no-sync', 'stopped'],
-  repository: [...Object.keys(repositoryOptions), 'check', 'json', 'rate', 'node', 'no-sync', 'stopped'],
-  stream: ['incremental', 'download', 'format', 'node', 'no-sync', 'stopped'],
+  repository: [
+    ...Object.keys(repositoryOptions),
+    'continue',
+    'check',
+    'json',
+    'rate',
+    'node',
+    'no-sync',
+    'stopped',
+  ],
+  stream: ['incremental', 'deltas', 'download', 'format', 'node', 'no-sync', 'stopped'],
 };
 
 export const backup: Command = {
@@ -38,6 +57,7 @@ export const backup: Command = {
       help: 'a directory of this machine, or [USER@]HOST:/DIRECTORY',
     },
     ...repositoryOptions,
+    ...continueOption,
     check: { type: 'boolean', help: 'only open or make the repository, and print its id' },
     json: { type: 'boolean', help: 'with --repository: print the result as a JSON object' },
     ...rateOption,
@@ -52,6 +72,10 @@ export const backup: Command = {
     stopped: { type: 'boolean', help: 'the same for the replica --node, which runs no guest' },
     stream: { type: 'boolean', help: "write to standard output; --download runs this on the replica's host" },
     incremental: { type: 'boolean', help: 'with --stream: standard input describes the last point' },
+    deltas: {
+      type: 'boolean',
+      help: 'the same, and it then has digests of that point: send only what differs',
+    },
   },
   async run(directory, options, output) {
     const kind = destinationOf(options);
@@ -59,10 +83,13 @@ export const backup: Command = {
       await runScheduled(openCluster(directory), options.flag('full'), output);
       return exitCodes.ok;
     }
-    const params = { to: await destination(kind, options), ...sourceOf(options) };
+    const params = { to: await destination(kind, directory, options), ...sourceOf(options) };
+    // The receiver keeps the channel for its digests open.
+    if (options.flag('deltas'))
+      return backUp(directory, params, output).finally(() => process.stdin.destroy());
     if (params.to.kind !== 'repository' || !options.flag('check')) return backUp(directory, params, output);
     const { cluster } = openCluster(directory).config;
-    const order = { cluster, id: params.to.id, full: true, retention: null };
+    const order = { cluster, id: params.to.id, continues: params.to.continues, full: true, retention: null };
     const repository = await openTarget(params.to.target, order, {
       work: new Work(() => undefined),
       warn: output.say,
@@ -97,13 +124,16 @@ function sourceOf(options: Options): Omit<ArchiveParams, 'to'> {
 }
 
 /** Errors: USAGE. */
-async function destination(kind: string, options: Options): Promise<ArchiveDestination> {
+async function destination(kind: string, directory: string, options: Options): Promise<ArchiveDestination> {
   if (kind === 'repository')
     return {
       kind,
       target: parseTarget(options.needed('repository')),
       json: options.flag('json'),
       ...repositoryOrderOf(options),
+      ...(options.flag('continue') && {
+        continues: machineIdentity(qemuVmOf(openCluster(directory).config)),
+      }),
     };
   if (kind === 'to') {
     const format = options.value('format') === 'raw' ? 'raw' : 'qcow2';
@@ -111,13 +141,16 @@ async function destination(kind: string, options: Options): Promise<ArchiveDesti
   }
   if (process.stdout.isTTY || options.value('node') === null)
     throw new FalconError('USAGE', '--stream needs --node and a pipe');
-  const base = options.flag('incremental')
-    ? baseSchema.nullable().parse(await json(process.stdin))
-    : undefined;
   // A reader that leaves must not end this process before the snapshot is removed.
-  return {
-    kind: 'stream',
-    sink: process.stdout.removeAllListeners('error').on('error', () => undefined),
-    base,
-  };
+  const sink = process.stdout.removeAllListeners('error').on('error', () => undefined);
+  const lastPoint = baseSchema.nullable();
+  if (!options.flag('deltas'))
+    return {
+      kind: 'stream',
+      sink,
+      base: options.flag('incremental') ? lastPoint.parse(await json(process.stdin)) : undefined,
+    };
+  const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
+  const base = lastPoint.parse(JSON.parse(String((await lines.next()).value)));
+  return { kind: 'stream', sink, base, digests: parseDigests(lines) };
 }

@@ -16,6 +16,7 @@ import { servePoint } from '../../operations/archive/point-link.js';
 import type { PointReport } from '../../operations/archive/point-list.js';
 import { choiceWords, nameAt } from '../../operations/archive/points.js';
 import { repositoryWords, serveRepository } from '../../operations/archive/repository-link.js';
+import type { RepositoryOrder } from '../../operations/archive/repository.js';
 import { readSchedule, scheduledTarget } from '../../operations/archive/schedule.js';
 import { repositoriesOf } from '../../operations/archive/snapshot.js';
 import { aligned } from '../columns.js';
@@ -26,8 +27,9 @@ import {
   parseChoice,
   rateOf,
   rateOption,
+  receiveOrderOf,
   repositoryOptions,
-  repositoryOrderOf,
+  retentionOf,
   retentionOptions,
 } from '../repository-options.js';
 import { parseDuration } from '../since.js';
@@ -91,8 +93,7 @@ export const pointsPrune: Command = {
     where,
   options: { ...retentionOptions, ...removalOptions },
   async run(given, options, output) {
-    const retention =
-      repositoryOrderOf(options).retention ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
+    const retention = retentionOf(options) ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
     const words = repositoryWords({ id: null, full: false, retention });
     const place = await placeOf(given, output);
     return remove({ place, which: { retention }, words: ['prune', ...words] }, options, output);
@@ -135,15 +136,31 @@ export const pointsReceive: Command = {
   name: 'points receive',
   summary: 'store a backup from standard input',
   about: 'falcon backup runs this over ssh, on the machine that has the repository DIR.',
-  options: { cluster: { type: 'string', value: 'NAME', help: 'whose backup it is' }, ...repositoryOptions },
-  async run(directory, options, output) {
-    const order = { cluster: options.needed('cluster'), ...repositoryOrderOf(options) };
-    // A sender that leaves must not end this process before it has cleaned up.
-    process.stdout.removeAllListeners('error').on('error', () => undefined);
-    await serveRepository(parseTarget(directory).directory, order, process.stdin, output);
-    return exitCodes.ok;
+  options: {
+    cluster: { type: 'string', value: 'NAME', help: 'whose backup it is' },
+    continue: {
+      type: 'string',
+      value: 'MAC[,UUID]',
+      help: 'take the repository over if its points are of this VM',
+    },
+    ...repositoryOptions,
   },
+  run: (directory, options, output) =>
+    receive(parseTarget(directory).directory, receiveOrderOf(options), output),
 };
+
+/** `warnings`: for the sender. */
+export async function receive(
+  directory: string,
+  order: RepositoryOrder,
+  output: Output,
+  warnings: readonly string[] = [],
+): Promise<number> {
+  // A sender that leaves must not end this process before it has cleaned up.
+  process.stdout.removeAllListeners('error').on('error', () => undefined);
+  await serveRepository(directory, order, process.stdin, output, warnings);
+  return exitCodes.ok;
+}
 
 export const pointsSend: Command = {
   name: 'points send',

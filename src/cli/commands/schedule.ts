@@ -11,7 +11,7 @@ import {
 import type { ScheduleChange } from '../../operations/archive/schedule.js';
 import { scheduleLines } from '../../operations/observe/schedule-text.js';
 import type { Command, Options } from '../command.js';
-import { countOf, rateOf, rateOption, retentionOptions } from '../repository-options.js';
+import { continueOption, countOf, rateOf, rateOption, retentionOptions } from '../repository-options.js';
 import { parseDuration } from '../since.js';
 import { parseTimeOfDay } from '../time-of-day.js';
 
@@ -22,10 +22,11 @@ export const schedule: Command = {
   summary: 'set or show the schedule of incremental backups',
   about:
     'The primary backs the VM up at once, and then at each interval. TARGET is a directory on storage that all hosts\n' +
-    'share, or one on another machine that has Falcon and that each host reaches by ssh. All points of the last day are\n' +
+    'share, or one on another machine that has Falcon and that each host reaches by ssh. Named points and recent ones are\n' +
     'kept too. An option that is left out keeps its value; without any, it shows the schedule.',
   options: {
     to: { type: 'string', value: 'TARGET', help: 'a directory, or [USER@]HOST:/DIRECTORY' },
+    ...continueOption,
     every: { type: 'string', value: 'INTERVAL', help: 'such as 30m, 6h or 1d [1d]' },
     at: {
       type: 'string',
@@ -42,8 +43,10 @@ export const schedule: Command = {
     const change = changeOf(options);
     const changes = Object.values(change).some((value) => value !== null);
     if (changes && options.flag('off')) throw new FalconError('USAGE', '--off goes with no other setting');
+    if (options.flag('continue') && change.target === null)
+      throw new FalconError('USAGE', '--continue needs --to');
     const place = openCluster(directory);
-    if (changes) await setSchedule(place, change, output);
+    if (changes) await setSchedule(place, { ...change, continues: options.flag('continue') }, output);
     if (options.flag('off')) await endSchedule(place);
     const now = await readSchedule(place);
     if (options.flag('json')) output.out(JSON.stringify(now));

@@ -61,7 +61,7 @@ export class ArchiveScheduler {
   private refusal: { readonly target: string; readonly why: string | null } | null = null;
 
   readonly handlers: AdminHandlers = {
-    'backup-target': ({ target }) => this.check(target),
+    'backup-target': (params) => this.check(params),
     'backup-schedule': (params) => this.set(params),
     'backup-now': ({ full }) => ({ startedAt: new Date(this.runNow(full)).toISOString() }),
   };
@@ -215,13 +215,21 @@ export class ArchiveScheduler {
   }
 
   /** From here, because the unit's sandbox decides what the job can reach. Errors: HOST_RESTRICTED, BACKUP_REFUSED, USAGE. */
-  private async check(target: string): Promise<{ repository: string }> {
+  private async check({
+    target,
+    continue: continues,
+  }: AdminParams<'backup-target'>): Promise<{ repository: string }> {
     if (AllowedPaths.read()?.allowsTarget(parseTarget(target)) === false)
       throw new FalconError('HOST_RESTRICTED', `${target} is not in ${allowedPathsFile}`);
     if (this.checks >= bounds.backupChecksMax)
       throw new FalconError('BACKUP_REFUSED', `${this.checks} earlier checks of a target have not ended`);
     this.checks++;
-    const words = [this.ports.directory, `--repository=${target}`, '--check'];
+    const words = [
+      this.ports.directory,
+      `--repository=${target}`,
+      '--check',
+      ...(continues ? ['--continue'] : []),
+    ];
     const { ok, detail } = await startArchiveJob(this.processes, words).ended;
     this.checks--;
     if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));

@@ -9,6 +9,7 @@ import { sha256Of } from '../../adapters/qemu/media.js';
 import { sendArchive } from '../../adapters/snapshot/archive-send.js';
 import type { Attachment, SendPlan } from '../../adapters/snapshot/archive-send.js';
 import type { ArchiveSource } from '../../adapters/snapshot/archive-snapshot.js';
+import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
 import { partsOf } from '../../api/archive/manifest.js';
 import type { Consistency } from '../../api/archive/manifest.js';
 import { nodeNamed, openPlace } from '../../api/directory/cluster.js';
@@ -32,8 +33,15 @@ import { contentsOf } from './archive-files.js';
 import { patience, patientStatus, requireUntouched, settledStatus } from './archive-source.js';
 import type { Base } from './repository.js';
 
-/** `base`: of a repository, which also gets the disks' history. undefined: the stream is for a single backup. */
-export type SendArchive = (sink: Writable, base: Base | null | undefined) => Promise<void>;
+/**
+ * `base`: of a repository, which also gets the disks' history. undefined: the stream is for a single backup.
+ * `digests`: of a repository that takes deltas.
+ */
+export type SendArchive = (
+  sink: Writable,
+  base: Base | null | undefined,
+  digests?: AsyncIterableIterator<ChunkDigests>,
+) => Promise<void>;
 
 export interface Reading {
   readonly place: OpenCluster;
@@ -87,12 +95,13 @@ export class LocalReplica {
   }
 
   /** The caller holds `lockArchive`. Errors: BACKUP_FAILED, SourceLostError, INTERRUPTED. */
-  readonly send: SendArchive = async (sink, base) => {
+  readonly send: SendArchive = async (sink, base, digests) => {
     const { stopped, interrupt } = this.reading;
     const requireSame = await (stopped ? this.watchStopped() : this.watchRunning());
     const mark = base === undefined ? () => Promise.resolve() : () => this.mark();
     await sendArchive(this.source, sink, {
       stopped,
+      digests,
       whileStill: (attach) => this.whileFrozen(() => mark().then(attach)),
       plan: (sizes) => this.plan(sizes, base),
       checkSource: () => Promise.resolve(interrupt.check()).then(requireSame),

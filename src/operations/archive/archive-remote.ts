@@ -1,4 +1,5 @@
 /** Reads a replica on another host, by `falcon backup --stream` over ssh. */
+import { Readable } from 'node:stream';
 import type { Writable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 
@@ -9,18 +10,25 @@ import { exitCodes, FalconError, messageOf, remoteError } from '../../lib/errors
 import type { Interrupt } from '../../lib/interrupt.js';
 import { keepTail } from '../../lib/processes.js';
 
-/** `input`: for the command's standard input. Errors: BACKUP_REFUSED, BACKUP_FAILED, HOST_UNREACHABLE, INTERRUPTED. */
+export interface RemoteRead {
+  readonly ssh: string;
+  readonly words: readonly string[];
+  /** For the command's standard input. */
+  readonly input: string | AsyncIterable<string>;
+}
+
+/** Errors: BACKUP_REFUSED, BACKUP_FAILED, HOST_UNREACHABLE, INTERRUPTED. */
 export async function readThere(
-  { ssh, words, input }: { readonly ssh: string; readonly words: readonly string[]; readonly input: string },
+  { ssh, words, input }: RemoteRead,
   sink: Writable,
   interrupt: Interrupt,
 ): Promise<void> {
   const child = startSsh(ssh, words);
-  child.stdin.on('error', () => undefined).end(input);
+  pipeline(Readable.from(input), child.stdin).catch(() => undefined);
   const ended = endOfCommand(ssh, child);
   const watch = setInterval(() => interrupt.signal !== null && child.kill(), bounds.pollMs);
   // The other side removes its snapshot when its output is closed.
-  sink.once('close', () => child.stdout.destroy());
+  sink.once('close', () => [child.stdout, child.stdin].forEach((stream) => stream.destroy()));
   await pipeline(child.stdout, sink, { end: false }).catch(() => child.stdout.destroy());
   const failure = await ended;
   clearInterval(watch);

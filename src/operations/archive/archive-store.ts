@@ -7,6 +7,7 @@ import type { Readable, Writable } from 'node:stream';
 import { BackupStaging } from '../../adapters/snapshot/archive-staging.js';
 import { receiveBackup } from '../../adapters/snapshot/archive-stream.js';
 import type { StreamHead } from '../../adapters/snapshot/archive-stream.js';
+import type { DeltaSource } from '../../adapters/snapshot/delta-reference.js';
 import { asArchiveError } from '../../adapters/snapshot/disk-archive.js';
 import { rawWriter } from '../../adapters/snapshot/image-writer.js';
 import type { ImageWriter, qcow2Writer } from '../../adapters/snapshot/image-writer.js';
@@ -36,6 +37,9 @@ export interface Destination {
       readonly manifest: BackupManifest;
       readonly onUnreadable: () => void;
     } | null;
+    readonly deltas: DeltaSource;
+    /** Replaces the time that the sender states. */
+    readonly createdAt?: () => string;
     fieldsOf(file: string): PointFields;
   };
 }
@@ -60,6 +64,7 @@ export async function storeArchive(
   let arrival = null as Arrival | null;
   try {
     await receiveBackup(work.throttle(stream), {
+      deltas: destination.repository?.deltas,
       begin: (head) => (arrival = new Arrival(head, destination)),
       open: (file, bytes) => arrival!.open(file, bytes),
       onProgress: (bytes) => work.onProgress('copying', bytes, arrival!.head.readBytes),
@@ -103,7 +108,8 @@ class Arrival {
     const { repository } = destination;
     this.head = head;
     this.destination = destination;
-    this.description = checkDescription(head.description);
+    const stated = checkDescription(head.description);
+    this.description = { ...stated, createdAt: repository?.createdAt?.() ?? stated.createdAt };
     const file = destination.fileOf(this.description);
     const own = freeTargets(file, this.description.vm);
     this.targets = repository === undefined ? own : own.toSpliced(-1, 0, `${file}${historySuffix}`);

@@ -3,10 +3,11 @@ import { basename, dirname, join } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
+import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
-import { verdictProtocol } from '../../api/admin/protection.js';
+import { deltaBackupProtocol, verdictProtocol } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -26,6 +27,7 @@ import { mayBeStopped, newestDisks } from './archive-stopped.js';
 import { pump, storeArchive } from './archive-store.js';
 import type { Stored } from './archive-store.js';
 import { freeBytes } from './repository-directory.js';
+import { digestsAsJson, paced } from './digest-channel.js';
 import { openTarget } from './repository-link.js';
 import { addPoint } from './repository.js';
 import type { Base, RepositoryOrder } from './repository.js';
@@ -44,8 +46,13 @@ export type ArchiveDestination =
       readonly target: Parameters<typeof openTarget>[0];
       readonly json: boolean;
     } & Omit<RepositoryOrder, 'cluster'>)
-  /** For the machine that stores the backup. `base`: as `SendArchive` takes it. */
-  | { readonly kind: 'stream'; readonly sink: Writable; readonly base: Base | null | undefined };
+  /** For the machine that stores the backup. `base`, `digests`: as `SendArchive` takes them. */
+  | {
+      readonly kind: 'stream';
+      readonly sink: Writable;
+      readonly base: Base | null | undefined;
+      readonly digests?: AsyncIterableIterator<ChunkDigests>;
+    };
 
 export interface ArchiveParams {
   readonly to: ArchiveDestination;
@@ -139,10 +146,11 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
     return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
   }
   const interrupt = new Interrupt();
-  const sendThere: SendArchive = (sink, base) => {
-    const stream = ['falcon', ...words, asIs, '--stream', ...(base === undefined ? [] : ['--incremental'])];
+  const sendThere: SendArchive = (sink, base, digests) => {
+    const mode = base === undefined ? [] : [digests === undefined ? '--incremental' : '--deltas'];
+    const command = { ssh: ssh!, words: ['falcon', ...words, asIs, '--stream', ...mode] };
     return readThere(
-      { ssh: ssh!, words: stream, input: base === undefined ? '' : JSON.stringify(base) },
+      { ...command, input: base === undefined ? '' : inputLines(base, digests) },
       sink,
       interrupt,
     );
@@ -155,7 +163,12 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
         : null;
     // Before the sync, which would spoil another backup's snapshot.
     if (local !== null && (lock = lockArchive(local.source)) === null) throw busy(node);
-    await deliver(job, (sink, base) => current(() => (local?.send ?? sendThere)(sink, base)), interrupt);
+    const send: SendArchive = (...args) => current(() => (local?.send ?? sendThere)(...args));
+    await deliver(
+      job,
+      { send, sendsDeltas: await sendsDeltas(job, local === null ? node : null) },
+      interrupt,
+    );
     return exitCodes.ok;
   } finally {
     lock?.release();
@@ -163,13 +176,25 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
   }
 }
 
+async function* inputLines(base: Base | null, digests?: AsyncIterable<ChunkDigests>): AsyncGenerator<string> {
+  yield `${JSON.stringify(base)}\n`;
+  for await (const answer of digests ?? []) yield `${JSON.stringify(digestsAsJson(answer))}\n`;
+}
+
+/** They pay only where the stream crosses a network. `remote`: the replica that is read, unless it is on this machine. */
+async function sendsDeltas({ place, to }: Job, remote: string | null): Promise<boolean> {
+  if (to.kind !== 'repository') return false;
+  if (remote === null) return to.target.ssh !== null;
+  return (await place.host(remote).installed()).formats.protocol.newest >= deltaBackupProtocol;
+}
+
 /** What is wrong with the destination shows before anything is read. */
 async function deliver(
   { place, to, rate, output }: Job,
-  send: SendArchive,
+  { send, sendsDeltas }: { readonly send: SendArchive; readonly sendsDeltas: boolean },
   interrupt: Interrupt,
 ): Promise<void> {
-  if (to.kind === 'stream') return send(to.sink, to.base);
+  if (to.kind === 'stream') return send(to.sink, to.base, to.digests);
   const { cluster, vm } = place.config;
   const work = new Work(keepingRoom(place, to, stepProgress(interrupt, output)), rate);
   if (to.kind === 'file') {
@@ -189,10 +214,10 @@ async function deliver(
   };
   const received = await addPoint(
     () => openTarget(to.target, { ...to, cluster }, { work, warn }, interrupt),
-    (repository) =>
+    ({ base, digests, receive }) =>
       pump(
-        (sink) => send(sink, repository.base),
-        (stream) => repository.receive(stream),
+        (sink) => send(sink, base, sendsDeltas && digests !== null ? paced(digests, rate) : undefined),
+        receive,
       ),
     output.say,
   );

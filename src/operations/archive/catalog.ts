@@ -15,7 +15,8 @@ import type { Check, Checks } from './point-records.js';
 import { awaitedBy, backingOf, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
 import type { PointChoice } from './points.js';
 import type { Layer } from './prune-plan.js';
-import { ownerOf } from './repository-directory.js';
+import { isOwnPoint, ownerOf } from './repository-directory.js';
+import type { Owner } from './repository-directory.js';
 import { firstTiming, repositoryTime } from './retention.js';
 import type { Timed } from './retention.js';
 
@@ -74,7 +75,7 @@ export class Catalog {
   constructor(directory: string, damagedPaths: Iterable<string> = []) {
     this.damagedPaths = new Set(damagedPaths);
     this.directory = directory;
-    const { cluster } = ownerOf(directory);
+    const owner = ownerOf(directory);
     for (const name of readdirSync(directory).sort()) {
       const point = pointOfName(name);
       if (point !== null) append(this.suffixes, point, name.slice(point.length));
@@ -82,7 +83,7 @@ export class Catalog {
     const read: Untimed[] = [];
     for (const [name, suffixes] of this.suffixes)
       if (['', manifestSuffix, expiredSuffix].some((suffix) => suffixes.includes(suffix)))
-        read.push(readPoint({ name, file: join(directory, name), suffixes }, cluster));
+        read.push(readPoint({ name, file: join(directory, name), suffixes }, owner));
     const found = withTimings(read).sort((a, b) => repositoryTime(a) - repositoryTime(b));
     this.found = new Map(found.map((point) => [point.name, point]));
     for (const file of found.flatMap(({ files }) => files)) {
@@ -228,7 +229,7 @@ function withTimings(points: readonly Untimed[]): Found[] {
   });
 }
 
-function readPoint(names: Pick<Found, 'name' | 'file' | 'suffixes'>, cluster: string | null): Untimed {
+function readPoint(names: Pick<Found, 'name' | 'file' | 'suffixes'>, owner: Owner): Untimed {
   const { name, file } = names;
   const at = timeOfName(name);
   const unproven = (unreadable: string, foreign: boolean): Untimed => ({
@@ -245,7 +246,7 @@ function readPoint(names: Pick<Found, 'name' | 'file' | 'suffixes'>, cluster: st
   } catch (error) {
     return unproven(asFalconError(error).detail, names.suffixes.join() === '');
   }
-  if (manifest.cluster !== cluster || manifest.history === undefined)
+  if (!isOwnPoint(owner, manifest))
     return unproven(`${file} is a backup of ${manifest.cluster} that was not made in this repository`, true);
   const files = manifest.files.map((one): PointFile => {
     const path = `${file}${one.suffix}`;

@@ -2,7 +2,8 @@
  * Removes points from a repository, as prune-plan.ts decides. A point is first marked as expired, which takes it off the list, and
  * only the files of such points are ever deleted. After each step every listed point is whole.
  */
-import { lstatSync, rmSync } from 'node:fs';
+import { existsSync, lstatSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 
 import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -22,16 +23,20 @@ import { trimRun } from './point-trim.js';
 import { nextManifestSuffix } from './points.js';
 import { allMerges, bytesOf, dueMerges, runsOf, unneeded } from './prune-plan.js';
 import type { Run } from './prune-plan.js';
-import { freeBytes, isLackOfRoom } from './repository-directory.js';
+import { closedMarker, freeBytes, isLackOfRoom } from './repository-directory.js';
 import { expired } from './retention.js';
 import type { Retention } from './retention.js';
 import { Verifier } from './verifier.js';
 import type { Context } from './verifier.js';
 
 /** Only a manifest proves that files are a point of this repository. One with a label never expires. */
-export function expiredBy(catalog: Catalog, retention: Retention | null): Point[] {
+export function expiredBy(
+  catalog: Catalog,
+  retention: Retention | null,
+  isClosed = existsSync(join(catalog.directory, closedMarker)),
+): Point[] {
   const proven = catalog.listed.filter(({ manifest }) => manifest !== null);
-  return retention === null ? [] : expired(proven, retention).filter(({ label }) => label === null);
+  return retention === null ? [] : expired(proven, retention, isClosed).filter(({ label }) => label === null);
 }
 
 /** Its user holds both locks. Errors of all methods: BACKUP_FAILED, INTERRUPTED, those of the file system. */

@@ -17,6 +17,8 @@ import { z } from 'zod';
 import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
 import { manifestSuffix } from '../../api/archive/manifest.js';
+import type { BackupManifest } from '../../api/archive/manifest.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { syncDirectory, writeForced } from '../../lib/forced-file.js';
@@ -29,6 +31,8 @@ const repositoryFile = 'repository.json';
 /** Whoever adds or removes points holds the first. Pruning also holds the second, as restores and verifications do. */
 const writeLock = '.lock';
 const pruneLock = '.prune-lock';
+/** A forced command has received points here, so pruning on this machine keeps to the same retention. */
+export const closedMarker = '.falcon-closed';
 /** Only the holder of the write lock uses these names. */
 export const scratchFiles = { image: '.merging', record: '.falcon-record' } as const;
 
@@ -37,15 +41,36 @@ const identitySchema = z.object({
   version: z.int(),
   id: z.string(),
   cluster: z.string(),
+  /** The clusters that have owned it before. */
+  former: z.array(z.string()).optional(),
   sha256: z.string().optional(),
 });
 type Identity = z.infer<typeof identitySchema>;
-const identityVersion = 1;
+/** Releases that know only the first would never prune the points of a former owner. */
+const versions = { oneOwner: 1, continued: 2 } as const;
 
 /** null: unknown. */
-interface Owner {
+export interface Owner {
   readonly id: string | null;
   readonly cluster: string | null;
+  readonly former?: readonly string[] | undefined;
+}
+
+/** What stays the same when a VM is restored, or protected again. */
+export interface MachineIdentity {
+  /** Of its first NIC. */
+  readonly mac: string;
+  readonly uuid: string | null;
+}
+
+export function machineIdentity({ mac, hardware }: QemuVmConfig): MachineIdentity {
+  return { mac, uuid: hardware?.uuid?.toLowerCase() ?? null };
+}
+
+/** Whether a point with this manifest was made in the owner's repository. */
+export function isOwnPoint({ id, cluster, former = [] }: Owner, manifest: BackupManifest): boolean {
+  const isOfOwner = manifest.cluster === cluster || former.includes(manifest.cluster);
+  return manifest.history !== undefined && (isOfOwner || manifest.repository === id);
 }
 
 /** Errors: BACKUP_INVALID if it is no repository. */
@@ -88,11 +113,19 @@ function digestOf({ version, id, cluster }: Identity): string {
 }
 
 function ownerByPoints(directory: string): Owner | null {
+  const manifest = newestManifest(directory, ({ history }) => history !== undefined);
+  return manifest && { id: manifest.repository ?? null, cluster: manifest.cluster };
+}
+
+function newestManifest(
+  directory: string,
+  suits: (manifest: BackupManifest) => boolean,
+): BackupManifest | null {
   const manifests = readdirSync(directory).filter((name) => name === `${pointOfName(name)}${manifestSuffix}`);
   for (const name of manifests.sort().reverse()) {
     try {
-      const { cluster, history, repository = null } = manifestOf(join(directory, pointOfName(name)!));
-      if (history !== undefined) return { id: repository, cluster };
+      const manifest = manifestOf(join(directory, pointOfName(name)!));
+      if (suits(manifest)) return manifest;
     } catch {
       continue;
     }
@@ -126,7 +159,7 @@ export function prepareDirectory(directory: string, id: string | null): void {
 export function lockForWriting(given: string): { readonly directory: string; readonly lock: Lock } {
   const directory = realpathSync(given);
   requirePrivate(directory, squashedOwner(directory));
-  if ((readIdentity(directory)?.version ?? 0) > identityVersion)
+  if ((readIdentity(directory)?.version ?? 0) > versions.continued)
     throw new FalconError('BACKUP_REFUSED', `${directory} needs a newer Falcon`);
   const lock = takeLock(join(directory, writeLock), { anyOwner: true });
   if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
@@ -140,25 +173,50 @@ export function requireOwner(directory: string, cluster: string, id: string | nu
   if ((known?.cluster ?? cluster) !== cluster)
     throw new FalconError(
       'BACKUP_REFUSED',
-      `${directory} holds the backups of another VM, ${known?.cluster}`,
+      `${directory} holds the backups of another VM, ${known?.cluster}; if that was this VM, pass --continue`,
     );
   if (id !== null && (known?.id ?? id) !== id)
     throw new FalconError(
       'BACKUP_REFUSED',
       `${directory} is another repository than the schedule's; run falcon schedule --to`,
     );
-  const identity = { version: identityVersion, id: known?.id ?? id ?? randomUUID(), cluster };
+  const identity = { version: versions.oneOwner, id: known?.id ?? id ?? randomUUID(), cluster };
   if (readIdentity(directory)?.sha256 !== undefined) return identity.id;
   try {
-    replaceRecord(
-      join(directory, repositoryFile),
-      `${JSON.stringify({ ...identity, sha256: digestOf(identity) })}\n`,
-    );
+    writeIdentity(directory, identity);
   } catch (error) {
     // Pruning may yet make room.
     if (known === null || !isLackOfRoom(error)) throw error;
   }
   return identity.id;
+}
+
+/** Gives the repository to another cluster of the same VM. The caller holds the write lock. Errors: BACKUP_REFUSED. */
+export function changeOwner(
+  directory: string,
+  { cluster, id }: { readonly cluster: string; readonly id: string | null },
+  { mac, uuid }: MachineIdentity,
+): void {
+  const known = findOwner(directory);
+  if (known?.cluster == null || known.cluster === cluster) return;
+  const ownId = requireOwner(directory, known.cluster, id);
+  const newest = newestManifest(directory, (manifest) => isOwnPoint(known, manifest));
+  const saved = newest && machineIdentity(newest.vm);
+  // VMs in network namespaces all have the same MAC address.
+  if (saved !== null && (saved.uuid !== null && uuid !== null ? saved.uuid !== uuid : saved.mac !== mac))
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      `${directory} holds the backups of ${known.cluster}, which has another UUID or MAC address; give this VM a directory of its own`,
+    );
+  const former = [...(known.former ?? []).filter((one) => one !== cluster), known.cluster];
+  writeIdentity(directory, { version: versions.continued, id: ownId, cluster, former });
+}
+
+function writeIdentity(directory: string, identity: Identity): void {
+  replaceRecord(
+    join(directory, repositoryFile),
+    `${JSON.stringify({ ...identity, sha256: digestOf(identity) })}\n`,
+  );
 }
 
 /** Atomic and durable. The caller holds the write lock. Errors: those of the file system. */

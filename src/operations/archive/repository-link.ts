@@ -1,9 +1,10 @@
 /**
  * A repository on another machine, by `falcon points receive` over ssh. That writes lines of JSON: first the repository's id and base,
- * then progress, and last the result. Its input is the backup stream, or nothing if the sender only checks.
+ * then progress and the digests for deltas, and last the result. Its input is the backup stream, or nothing if the sender only checks.
  */
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
+import { PassThrough } from 'node:stream';
 import type { Readable, Writable } from 'node:stream';
 
 import { z } from 'zod';
@@ -18,6 +19,7 @@ import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { endOfCommand } from './archive-remote.js';
 import { startAtRepository } from './point-commands.js';
+import { digestsAsJson, digestsSchema } from './digest-channel.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
@@ -29,8 +31,14 @@ const prefix = 'falcon-repository ';
 /** Earlier releases send none of the fields that have a default. */
 const messageSchema = noticeSchema.extend({
   opened: z
-    .object({ id: z.string(), base: baseSchema.nullable(), hasFreed: z.boolean().default(false) })
+    .object({
+      id: z.string(),
+      base: baseSchema.nullable(),
+      hasFreed: z.boolean().default(false),
+      takesDeltas: z.boolean().default(false),
+    })
     .optional(),
+  chunk: digestsSchema.optional(),
   received: z
     .object({
       files: z.array(z.string()),
@@ -61,6 +69,7 @@ export async function openTarget(
   const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
   const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+  const digests = new PassThrough({ objectMode: true });
   const expect = async <Key extends 'opened' | 'received'>(key: Key): Promise<NonNullable<Message[Key]>> => {
     for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
       const at = line.value.indexOf(prefix);
@@ -68,6 +77,7 @@ export async function openTarget(
         at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
       const wanted = message[key];
       relayNotice(message, { work, warn });
+      if (message.chunk !== undefined) digests.write(message.chunk);
       if (wanted !== undefined) return wanted;
     }
     interrupt?.check();
@@ -80,12 +90,14 @@ export async function openTarget(
     return { ...rest, files: files.map((file) => `${ssh}:${file}`) };
   };
   const close = (): void => {
+    digests.end();
     child.stdin.destroy();
     child.stdout.destroy();
   };
   child.stdin.on('error', () => undefined);
   try {
-    return { ...(await expect('opened')), receive, close };
+    const { takesDeltas, ...opened } = await expect('opened');
+    return { ...opened, digests: takesDeltas ? digests : null, receive, close };
   } catch (error) {
     close();
     child.kill();
@@ -105,8 +117,10 @@ async function forward(chunks: AsyncIterator<Buffer>, sink: Writable): Promise<v
   sink.end();
 }
 
-function orderWords({ cluster, ...order }: RepositoryOrder): string[] {
-  return ['--cluster', cluster, ...repositoryWords(order)];
+function orderWords({ cluster, continues, ...order }: RepositoryOrder): string[] {
+  const machine =
+    continues === undefined ? [] : ['--continue', [continues.mac, continues.uuid ?? []].flat().join()];
+  return ['--cluster', cluster, ...machine, ...repositoryWords(order)];
 }
 
 /** The options that `falcon backup` and `falcon points receive` share. */
@@ -121,14 +135,19 @@ export function repositoryWords({ id, full, retention, name }: Omit<RepositoryOr
   ];
 }
 
-/** The other end of `openTarget`. Errors: those of the repository, INTERRUPTED. */
+/** The other end of `openTarget`. `warnings`: for the sender. Errors: those of the repository, INTERRUPTED. */
 export async function serveRepository(
   directory: string,
   order: RepositoryOrder,
   input: Readable,
   output: Output,
+  warnings: readonly string[] = [],
 ): Promise<void> {
-  const sendMessage = (message: Message): void => output.out(`${prefix}${JSON.stringify(message)}`);
+  const sendMessage = (message: z.input<typeof messageSchema>): void =>
+    output.out(`${prefix}${JSON.stringify(message)}`);
+  const sendDigests = async ({ digests }: OpenRepository): Promise<void> => {
+    for await (const answer of digests ?? []) sendMessage({ chunk: digestsAsJson(answer) });
+  };
   let repository: OpenRepository | null = null;
   const interrupt = new Interrupt();
   let silence: NodeJS.Timeout | undefined;
@@ -142,7 +161,10 @@ export async function serveRepository(
       () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
       bounds.backupSilenceMs,
     );
-    sendMessage({ opened: { id: repository.id, base: repository.base, hasFreed: repository.hasFreed } });
+    const { id, base, hasFreed } = repository;
+    warnings.forEach(context.warn);
+    sendMessage({ opened: { id, base, hasFreed, takesDeltas: true } });
+    void sendDigests(repository);
     await Promise.race([once(input, 'readable'), once(input, 'end')]);
     if (input.readableLength === 0) return;
     const received = await repository.receive(input);

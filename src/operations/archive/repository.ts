@@ -1,16 +1,19 @@
 /** A directory with the backup points of one VM (points.ts), opened to receive the next one. */
 import { existsSync, lstatSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { PassThrough } from 'node:stream';
 
 import { z } from 'zod';
 
 import type { Lock } from '../../adapters/lock.js';
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
+import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
 import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { sleep } from '../../lib/time.js';
 import { byName } from './archive-files.js';
 import { storeArchive } from './archive-store.js';
 import type { Destination, Stored } from './archive-store.js';
@@ -22,6 +25,8 @@ import { labelInfix, setMarker, tryRemove } from './point-records.js';
 import { historyOf, nameAt, timeOfName } from './points.js';
 import { expiredBy, Pruner } from './prune.js';
 import {
+  changeOwner,
+  closedMarker,
   freeBytes,
   isLackOfRoom,
   lockForPruning,
@@ -29,6 +34,7 @@ import {
   prepareDirectory,
   requireOwner,
 } from './repository-directory.js';
+import type { MachineIdentity } from './repository-directory.js';
 import { timingAfter } from './retention.js';
 import type { Retention } from './retention.js';
 import { Verifier } from './verifier.js';
@@ -44,6 +50,10 @@ export interface RepositoryOrder {
   readonly retention: Retention | null;
   /** The new point's label, which no other point may have. */
   readonly name?: string | undefined;
+  /** Of the cluster's VM, which takes the repository over if another cluster has backed the same VM up to it. */
+  readonly continues?: MachineIdentity | undefined;
+  /** The sender is not trusted: this machine's clock dates the point, and it displaces no earlier one. */
+  readonly isClosed?: boolean;
 }
 
 /** What a sender has to know of the newest point. */
@@ -72,8 +82,10 @@ export interface OpenRepository {
   readonly base: Base | null;
   /** Pruning has freed room while it was opened. */
   readonly hasFreed: boolean;
+  /** For a sender of deltas, while `receive` runs; null: the target's release takes none. */
+  readonly digests: AsyncIterable<ChunkDigests> | null;
   /** Once. Errors: those of storeArchive; BACKUP_INVALID if the new point turns out to build on damage. */
-  receive(stream: AsyncIterable<Buffer>): Promise<Received>;
+  readonly receive: (stream: AsyncIterable<Buffer>) => Promise<Received>;
   close(): void;
 }
 
@@ -81,6 +93,7 @@ export interface RepositoryContext extends Context {
   readonly openImage: typeof qcow2Writer;
 }
 
+const nameStepMs = 1000;
 /** The last backup has failed for lack of room. */
 const fullMarker = '.falcon-full';
 /** A scheduled verification has ended at its mtime, and no point was stored since. */
@@ -133,7 +146,8 @@ function withoutBase(repository: OpenRepository): OpenRepository {
     id: repository.id,
     base: null,
     hasFreed: repository.hasFreed,
-    receive: (stream) => repository.receive(stream),
+    digests: repository.digests,
+    receive: repository.receive,
     close: () => repository.close(),
   };
 }
@@ -142,6 +156,7 @@ class LocalRepository implements OpenRepository {
   readonly id: string;
   base: Base | null = null;
   hasFreed = false;
+  readonly digests = new PassThrough({ objectMode: true });
   private readonly directory: string;
   private readonly lock: Lock;
   private readonly order: RepositoryOrder;
@@ -155,6 +170,7 @@ class LocalRepository implements OpenRepository {
     this.order = order;
     this.context = context;
     recoverStaging(directory);
+    if (order.continues !== undefined) changeOwner(directory, order, order.continues);
     this.id = requireOwner(directory, order.cluster, order.id);
     this.catalog = new Catalog(directory);
   }
@@ -173,6 +189,7 @@ class LocalRepository implements OpenRepository {
         `the point of ${new Date(namesake.at).toISOString()} is named ${order.name}; choose another name, or remove that point`,
       );
     const newest = this.points.at(-1);
+    if (order.isClosed === true) await this.prepareClosed(newest);
     await this.verify(async (verifier) => {
       if (newest?.problem === null && !order.full)
         await verifier.verifyModified(this.catalog.withBacking(newest.files));
@@ -191,7 +208,7 @@ class LocalRepository implements OpenRepository {
     }
   }
 
-  async receive(stream: AsyncIterable<Buffer>): Promise<Received> {
+  readonly receive = async (stream: AsyncIterable<Buffer>): Promise<Received> => {
     let isBaseSuspect = false;
     const destination = this.destination(() => (isBaseSuspect = true));
     const stored = await storeArchive(stream, destination, this.context.work).catch((error: unknown) => {
@@ -222,10 +239,18 @@ class LocalRepository implements OpenRepository {
       damaged: reports.filter(({ problem }) => problem !== null).length,
       verifiedAt: reports.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()[0] ?? null,
     };
-  }
+  };
 
   close(): void {
+    this.digests.end();
     this.lock.release();
+  }
+
+  /** Names are a second apart, so a faster series of points would advance the repository's time, and age the earlier ones. */
+  private async prepareClosed(newest: Point | undefined): Promise<void> {
+    setMarker(join(this.directory, closedMarker));
+    const waitMs = Math.min((newest?.at ?? 0) + nameStepMs - Date.now(), nameStepMs);
+    if (waitMs > 0) await sleep(waitMs);
   }
 
   private label({ file }: Point): void {
@@ -237,12 +262,19 @@ class LocalRepository implements OpenRepository {
   private destination(onUnreadable: () => void): Destination {
     const { points, id, base } = this;
     const newest = base && points.at(-1)!;
+    // Also for a full backup.
+    const similar = points.findLast(({ problem }) => problem === null);
     return {
       format: 'qcow2',
       openImage: this.context.openImage,
       fileOf: ({ createdAt }) => join(this.directory, this.nextName(createdAt)),
       repository: {
         newest: newest && { file: newest.file, manifest: newest.manifest!, onUnreadable },
+        deltas: {
+          imageOf: (file) => similar?.disks[file]?.path ?? null,
+          reply: (answer) => this.digests.write(answer),
+        },
+        ...(this.order.isClosed === true && { createdAt: () => new Date().toISOString() }),
         fieldsOf: (file) => ({ repository: id, timing: timingAfter(points, timeOfName(basename(file))) }),
       },
     };
@@ -257,7 +289,7 @@ class LocalRepository implements OpenRepository {
       );
     const last = this.points.at(-1)?.at ?? 0;
     let at = last - created < bounds.backupClockSkewMs ? Math.max(created, last) : created;
-    while (this.catalog.isTaken(nameAt(at))) at += 1000;
+    while (this.catalog.isTaken(nameAt(at))) at += nameStepMs;
     return nameAt(at);
   }
 
@@ -285,7 +317,7 @@ class LocalRepository implements OpenRepository {
     try {
       lock = lockForPruning(this.directory);
       if (lock === null || this.order.retention === null) return;
-      const points = expiredBy(this.catalog, this.order.retention);
+      const points = expiredBy(this.catalog, this.order.retention, this.order.isClosed);
       pruner.expire(points);
       this.pruned += points.length;
       await merge(pruner);

@@ -21,6 +21,8 @@ import { patientStatus } from './archive-source.js';
 /** null: as it is, or the default. */
 export interface ScheduleChange {
   readonly target: ArchiveTarget | null;
+  /** The target may be the repository of an earlier cluster of the VM. */
+  readonly continues?: boolean;
   readonly everyMs: number | null;
   readonly keepDaily: number | null;
   readonly keepWeekly: number | null;
@@ -41,7 +43,10 @@ export async function setSchedule(place: OpenCluster, change: ScheduleChange, ou
     throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
   const { node, schedule: before } = await findPrimary(place);
   const settings = settingsAfter(change, before ?? scheduleDefaults);
-  const where = change.target === null ? before : await checkTarget(place, change.target, output);
+  const where =
+    change.target === null
+      ? before
+      : await checkTarget(place, change.target, change.continues === true, output);
   if (where === undefined) throw new FalconError('USAGE', 'the VM has no schedule yet; --to sets its target');
   const schedule: Schedule = { target: where.target, repository: where.repository, ...settings };
   await place.host(node).ask('backup-schedule', { schedule }, { timeoutMs: boundsOf(place).adminSlowMs });
@@ -87,6 +92,7 @@ export async function endSchedule(place: OpenCluster): Promise<void> {
 async function checkTarget(
   place: OpenCluster,
   given: ArchiveTarget,
+  continues: boolean,
   output: Output,
 ): Promise<Pick<Schedule, 'target' | 'repository'>> {
   const target = formatTarget(given);
@@ -97,7 +103,9 @@ async function checkTarget(
       output.say(`warning: ${name} does not respond, and runs no backups until this command is repeated`);
       continue;
     }
-    const answer = place.host(name).ask('backup-target', { target }, { timeoutMs: bounds.hostFactsMs });
+    const answer = place
+      .host(name)
+      .ask('backup-target', { target, continue: continues }, { timeoutMs: bounds.hostFactsMs });
     const { repository } = await answer.catch((error: unknown) => {
       const { code, detail } = asFalconError(error);
       if (code !== 'BACKUP_REFUSED' && code !== 'METHOD_UNKNOWN') throw error;

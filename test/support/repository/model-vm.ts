@@ -2,11 +2,13 @@
 import type { Writable } from 'node:stream';
 
 import { BackupSender } from '../../../src/adapters/snapshot/archive-stream.js';
+import type { ChunkDigests } from '../../../src/adapters/snapshot/delta-reference.js';
 import { qcow2Writer } from '../../../src/adapters/snapshot/image-writer.js';
 import { unknownHistory } from '../../../src/guest/disk-changes.js';
 import { pump } from '../../../src/operations/archive/archive-store.js';
 import { Catalog } from '../../../src/operations/archive/catalog.js';
 import type { Point } from '../../../src/operations/archive/catalog.js';
+import { openTarget } from '../../../src/operations/archive/repository-link.js';
 import { addPoint, openRepository } from '../../../src/operations/archive/repository.js';
 import type { Base, Received, RepositoryOrder } from '../../../src/operations/archive/repository.js';
 import { Work } from '../../../src/operations/archive/work.js';
@@ -28,6 +30,11 @@ export class ModelVm {
   /** The unit in which changes are tracked. */
   markBytes = mebibyte;
   openImage = qcow2Writer;
+  cluster = order.cluster;
+  /** Further fields of its description's `vm`. */
+  machine: object = {};
+  /** Where its repository is; it sends deltas there. null: this machine. */
+  ssh: string | null = null;
 
   constructor(repository: string, disks: Buffer[]) {
     this.repository = repository;
@@ -45,18 +52,26 @@ export class ModelVm {
   backUp(at: number, more: Partial<RepositoryOrder> = {}): Promise<Received> {
     const warn = (line: string): void => void this.warnings.push(line);
     const context = { work: new Work(() => undefined), warn, openImage: this.openImage };
+    const { ssh, repository: directory } = this;
+    const own = { ...order, cluster: this.cluster, ...more };
     return addPoint(
-      () => openRepository(this.repository, { ...order, ...more }, context),
-      (repository) =>
+      () =>
+        ssh === null ? openRepository(directory, own, context) : openTarget({ ssh, directory }, own, context),
+      ({ base, digests, receive }) =>
         pump(
-          (sink) => this.send(sink, repository.base, at),
-          (stream) => repository.receive(stream),
+          (sink) => this.send(sink, base, at, ssh === null ? undefined : digests?.[Symbol.asyncIterator]()),
+          receive,
         ),
       warn,
     );
   }
 
-  async send(sink: Writable, base: Base | null, at: number): Promise<void> {
+  async send(
+    sink: Writable,
+    base: Base | null,
+    at: number,
+    digests?: AsyncIterator<ChunkDigests>,
+  ): Promise<void> {
     const { disks, markBytes } = this;
     const state = this.states.push(disks.map((disk) => Buffer.from(disk))) - 1;
     const sizes = disks.map(({ length }) => Math.ceil(length / mebibyte));
@@ -64,12 +79,16 @@ export class ModelVm {
     const attachments = [base === null ? 'kernel' : '', `initrd ${state}`, history].map((text) =>
       Buffer.from(text),
     );
-    const sender = new BackupSender(sink);
+    const sender = new BackupSender(sink, digests);
     await sender.begin({
       description: {
-        ...{ cluster: order.cluster, node: 'h1', createdAt: new Date(at).toISOString(), nodes: 3 },
+        ...{ cluster: this.cluster, node: 'h1', createdAt: new Date(at).toISOString(), nodes: 3 },
         ...{ kernelAppend: `${state}`, durability: 'disk', output: { release: 'compared' } },
-        vm: { kind: 'qemu', disks: sizes.map((sizeMiB, index) => ({ name: `disk${index}`, sizeMiB })) },
+        vm: {
+          kind: 'qemu',
+          disks: sizes.map((sizeMiB, index) => ({ name: `disk${index}`, sizeMiB })),
+          ...this.machine,
+        },
       },
       sizes: [...sizes.map((size) => size * mebibyte), ...attachments.map(({ length }) => length)],
       incremental: base !== null,
