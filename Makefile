@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-stalls bench-idle clean
+.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-native bench-services bench-transfer bench-writers bench-backup bench-backup-link bench-bulk bench-size bench-stalls bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -170,6 +170,10 @@ bench-writers: ## the longest wait of a client beside fstrim, mkfs and heavy wri
 bench-backup: ## the longest wait of a client while the guest discards, with and without a backup
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/backup.js
+
+bench-backup-link: ## the traffic and the lag of backups over 20 Mbit/s and 50 ms, with a link that breaks
+	@$(PREPARE) $(FOR_BENCH)
+	@node dist/bench/backup-link.js
 
 bench-bulk: ## the rate of an initial sync and of a comparison of whole disks: CASES= RUNS= AGAINST=
 	@$(PREPARE) $(FOR_BENCH)
