@@ -83,8 +83,13 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
   const servers = (): number[] =>
     findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(snapshot.directory)));
 
-  /** Into the directory `name`. `meanwhile` runs after the snapshot and before the first read. */
-  async function backUp(name: string, format: 'raw' | 'qcow2', meanwhile: () => unknown): Promise<string[]> {
+  /** Into the directory `name`. `meanwhile` runs after the snapshot and before the first read. `similar`: the image that deltas refer to. */
+  async function backUp(
+    name: string,
+    format: 'raw' | 'qcow2',
+    meanwhile: () => unknown,
+    similar?: string,
+  ): Promise<string[]> {
     mkdirSync(join(directory, name), { recursive: true });
     const targets = ['a', 'b'].map((file) => join(directory, name, file));
     let checks = 0;
@@ -97,18 +102,26 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
         ? rawWriter(staging.images[file]!, size)
         : qcow2Writer(staging.images[file]!, size, null);
     const plan = (): ReturnType<SendOptions['plan']> => Promise.resolve({ description: {}, attachments: [] });
+    const answers = new PassThrough({ objectMode: true });
+    const digests = similar === undefined ? undefined : answers[Symbol.asyncIterator]();
+    const deltas = { imageOf: () => similar ?? null, reply: (answer: unknown) => answers.write(answer) };
     await pump(
-      (sink) => sendArchive(source, sink, { plan, checkSource }),
+      (sink) => sendArchive(source, sink, { plan, checkSource, digests }),
       (stream) =>
-        receiveBackup(stream, { begin: () => undefined, open, onProgress: () => undefined }).then(() =>
-          staging.publish(),
+        receiveBackup(stream, { deltas, begin: () => undefined, open, onProgress: () => undefined }).then(
+          () => staging.publish(),
         ),
     ).finally(() => staging.close());
     return targets;
   }
 
-  for (const [round, format] of (['raw', 'qcow2'] as const).entries()) {
-    await t.test(`${format} images hold none of the later writes`, async (t) => {
+  const rounds = [
+    { name: 'raw', format: 'raw', similar: undefined },
+    { name: 'qcow2', format: 'qcow2', similar: undefined },
+    { name: 'delta', format: 'qcow2', similar: join(directory, 'qcow2/a') },
+  ] as const;
+  for (const [round, { name, format, similar }] of rounds.entries()) {
+    await t.test(`${name} images hold none of the later writes`, async (t) => {
       const before = disks.map(({ path }) => readFileSync(path));
       const writes = [
         `write -P ${round + 1} 512 100k`,
@@ -116,10 +129,11 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
         `discard ${1 + round}M 512k`,
         'write -z 3M 8k',
       ];
-      const images = await backUp(format, format, async () => {
+      const meanwhile = async (): Promise<void> => {
         for (const disk of [0, 1]) for (const write of writes) await io(disk, write);
-      });
-      t.same(readdirSync(join(directory, format)), ['a', 'b']);
+      };
+      const images = await backUp(name, format, meanwhile, similar);
+      t.same(readdirSync(join(directory, name)), ['a', 'b']);
       for (const [i, image] of images.entries()) {
         t.equal(statSync(image).mode & 0o777, 0o600);
         execFileSync('qemu-img', ['convert', '-f', format, '-O', 'raw', image, `${image}.raw`]);

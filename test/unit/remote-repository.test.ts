@@ -98,7 +98,11 @@ void t.test("the manual's forced command adds and reads points, and removes none
     ['prune', target, '--keep-daily', '0', '--keep-weekly', '0'],
     ['list', `vault:${vm.repository}/below`],
   ])
-    t.match(await falcon('points', ...words), { status: 8, err: /this key (can only add|is for)/ }, words[0]);
+    t.match(
+      await falcon('points', ...words),
+      { status: 8, err: /this key (can only add|is for)/ },
+      words.join(' '),
+    );
   t.throws(
     () => execFileSync(process.env['FALCON_SSH']!, ['vault', 'ls'], { stdio: 'pipe' }),
     /HOST_RESTRICTED/,

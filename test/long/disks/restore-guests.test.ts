@@ -1,17 +1,25 @@
-/** Backups become running VMs again: a Linux guest with its data, and the images that the release 47f5b79 wrote. */
+/** Backups become running VMs again: a Linux guest with its data, and the images and targets of earlier releases. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 
+import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
+import { waitUntil } from '../../../src/lib/time.js';
 import { bootsOn, writeBootCounter } from '../../support/boot-counter.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { redisCli } from '../../support/passive.js';
+import { pointsOf, shows, sshToHere } from '../../support/points.js';
 
 const options = { skip: whyNoNamespaces() ?? false, timeout: 1_500_000 };
-t.setTimeout(2 * options.timeout);
+t.setTimeout(4 * options.timeout);
+
+function releasedProgram(revision: string): string {
+  const build = join(repositoryRoot, 'cluster/build/released');
+  return join(execFileSync(build, [revision], { encoding: 'utf8' }).trim(), 'dist/src/cli/main.js');
+}
 
 void t.test(
   'a restored Linux guest has the writes before its backup, and no later one',
@@ -33,10 +41,8 @@ void t.test(
 );
 
 void t.test('a backup of the release 47f5b79 is imported', options, async (t) => {
-  const build = join(repositoryRoot, 'cluster/build/released');
-  const checkout = execFileSync(build, ['47f5b79'], { encoding: 'utf8' }).trim();
-  const released: typeof falcon = (...args) =>
-    runLong(process.execPath, [join(checkout, 'dist/src/cli/main.js'), ...args]);
+  const program = releasedProgram('47f5b79');
+  const released: typeof falcon = (...args) => runLong(process.execPath, [program, ...args]);
   const folder = temporaryDirectory(t);
   const [image, file] = [writeBootCounter(join(folder, 'disk.raw')), join(folder, 'backup.qcow2')];
   const guest = ['--memory', '64M', '--accelerator', 'tcg'];
@@ -56,4 +62,78 @@ void t.test('a backup of the release 47f5b79 is imported', options, async (t) =>
   const imported = await LiveCluster.initBy((_init, ...args) => falcon('import', ...args), t, file, ...guest);
   t.match(await imported.up(), { status: 0 });
   t.equal(await boots(imported, 2), 2, 'it continues from what the old VM wrote');
+});
+
+void t.test(
+  'from a closed repository: a clone beside its original, and a VM that continues it',
+  options,
+  async (t) => {
+    const folder = temporaryDirectory(t);
+    const target = `vault:${folder}/shop`;
+    sshToHere(t, `exec falcon points restricted ${folder}`);
+    const restore = (...more: string[]): Promise<LiveCluster> =>
+      LiveCluster.initBy((_init, ...args) => falcon('restore', ...args), t, target, ...more);
+    const keysOf = async (cluster: LiveCluster): Promise<string[]> =>
+      (await redisCli(cluster, 'KEYS', '*')).trim().split('\n').sort();
+    const original = await LiveCluster.init(t, '--disk', '64M', '--name', 'shop');
+    t.match(await original.up(), { status: 0 });
+    await redisCli(original, 'SET', 'first', '1');
+    t.match(await falcon('backup', original.directory, '--repository', target, '--name', 'first'), {
+      status: 0,
+    });
+    await redisCli(original, 'SET', 'second', '2');
+    t.match(await falcon('backup', original.directory, '--repository', target), { out: /incremental/ });
+
+    const clone = await restore('--at', 'first', '--clone', '--nodes', '1');
+    const started = await clone.up();
+    t.match(started, { status: 0 });
+    t.notMatch(started.err, /same VM/);
+    t.not(qemuVmOf(clone.place.config).mac, qemuVmOf(original.place.config).mac);
+    t.same([await keysOf(clone), await keysOf(original)], [['first'], ['first', 'second']]);
+    t.match(await falcon('schedule', clone.directory, '--to', target, '--continue'), {
+      status: 8,
+      err: /another UUID/,
+    });
+    for (const cluster of [clone, original]) t.match(await cluster.down(), { status: 0 });
+
+    const restored = await restore();
+    t.match(await restored.up(), { status: 0 });
+    t.same(await keysOf(restored), ['first', 'second']);
+    t.match(await falcon('schedule', restored.directory, '--to', target), { status: 8, err: /--continue/ });
+    t.match(await falcon('schedule', restored.directory, '--to', target, '--continue'), { status: 0 });
+    const isStored = async (): Promise<boolean> => (await restored.primary()).schedule?.last?.ok === true;
+    t.ok(await waitUntil(isStored, { timeoutMs: 180_000, everyMs: 500 }));
+    t.same(
+      (await pointsOf(restored.directory)).map(({ label, problem }) => [label, problem]),
+      [
+        ['first', null],
+        [null, null],
+        [null, null],
+      ],
+    );
+  },
+);
+
+void t.test('a sender or a target may run the release 0.3.0', options, async (t) => {
+  const [folder, program] = [temporaryDirectory(t), releasedProgram('50746f43')];
+  const released: typeof falcon = (...args) => runLong(process.execPath, [program, ...args]);
+  const guest = [writeBootCounter(join(folder, 'disk.raw')), '--memory', '64M', '--accelerator', 'tcg'];
+  const { directory } = await LiveCluster.initBy(
+    (_init, ...args) => released('import', ...args),
+    t,
+    ...guest,
+  );
+  const repository = join(folder, 'shop');
+  const backup = ['backup', directory, '--repository', `vault:${repository}`];
+  sshToHere(t, `exec falcon points restricted ${repository}`);
+  t.match(await released(...backup), { status: 0 });
+  sshToHere(t, `exec sh -c "${process.execPath} ${program} \${SSH_ORIGINAL_COMMAND#falcon }"`);
+  t.match(await falcon(...backup), { status: 0 });
+  t.match(await falcon(...backup, '--name', 'new'), { status: 8, err: /too old/ });
+  t.match(await falcon('restore', `vault:${repository}`, '--check'), { status: 8, err: /too old/ });
+  const image = join(directory, 'h1/disks/disk0.raw');
+  t.same(
+    (await pointsOf(`vault:${repository}`)).map(({ file }) => shows(file, image)),
+    [true, true],
+  );
 });
