@@ -121,6 +121,27 @@ groups:
           summary: 'The scheduled backup of {{ $labels.vm }} fails, is overdue or has a warning.'
           remedy: falcon schedule /var/lib/falcon/{{ $labels.vm }}
 
+      - alert: FalconStandbyLagging
+        expr: max by (vm) (falcon_standby_lag_seconds) > 900 or max by (vm) (falcon_standby_failing) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The standby {{ $labels.vm }} lags by over 15 minutes, or its updates fail.'
+          remedy: falcon standby {{ $labels.vm }}
+
+      - alert: FalconStandbyUnknown
+        expr: |
+          max by (vm) (max_over_time(falcon_standby_failing[1d]))
+          unless on (vm) falcon_standby_failing
+          unless on (vm) falcon_serving
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The command that updates the standby {{ $labels.vm }} cannot be scraped.'
+          remedy: falcon status {{ $labels.vm }}
+
       - alert: FalconFleetHostFailed
         expr: |
           sum by (vm) (falcon_fleet_hosts{state=~"Suspect|Checking|Degraded|Recovering|Recovered|Fencing|Fenced"}) > 0

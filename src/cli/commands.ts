@@ -59,6 +59,7 @@ const tasks: Readonly<Record<string, Modules>> = {
     'points send': () => import('./commands/points.js'),
     'points restricted': () => import('./commands/points-restricted.js'),
     restore: () => import('./commands/restore.js'),
+    standby: () => import('./commands/standby.js'),
   },
   'Maintain replicas': {
     restart: () => import('./commands/restart.js'),

@@ -36,6 +36,10 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   backup: ['falcon backup shop --repository /srv/backups/shop'],
   'points list': ['falcon points list /srv/backups/shop'],
   restore: ['falcon restore shop2 /srv/backups/shop --host root@h1 --host root@h2 --host root@h3'],
+  standby: [
+    'falcon standby shop-dr --from archive@vault:/srv/falcon/shop',
+    'falcon standby shop-dr --follow',
+  ],
   restart: ['falcon restart shop --outdated'],
   'transfer-leader': ['falcon transfer-leader shop --to h2'],
   sync: ['falcon sync shop --node h2'],

@@ -226,6 +226,8 @@ export const defaultBounds = {
   /** How often a standby looks for a new point, and how soon it repeats an update that has failed. */
   standbyPollMs: 5_000,
   standbyRetryMs: 30_000,
+  /** A start waits so long to learn from the repository whether another site has replaced the cluster. */
+  replacedCheckMs: 5_000,
   /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
   /** A freeze waits so long for an agent that has never responded to this host. */

@@ -29,7 +29,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   import: ['lib'],
   operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'health', 'guest', 'import', 'paths'],
   ui: ['lib', 'api', 'hosts', 'guest', 'operations', 'paths'],
-  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations', 'ui'],
+  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'metrics', 'operations', 'ui'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
     ...['fleet', 'manager', 'guest', 'backups', 'metrics', 'paths'],
@@ -71,7 +71,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     lifecycle: ['check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
-    revert: ['archive', 'lifecycle'],
+    revert: ['archive', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
     selftest: ['create', 'lifecycle', 'observe'],
     libvirt: ['check', 'create', 'lifecycle', 'members', 'observe'],

@@ -273,3 +273,38 @@ tests:
             exp_annotations:
               summary: 'The scheduled backup of db fails, is overdue or has a warning.'
               remedy: falcon schedule /var/lib/falcon/db
+
+  - name: a standby warns when one host lags, and when its updater is gone without a promotion
+    interval: 1m
+    input_series:
+      - series: 'falcon_standby_lag_seconds{vm="dr",replica="h1"}'
+        values: 40x40
+      - series: 'falcon_standby_lag_seconds{vm="dr",replica="h2"}'
+        values: 40+60x40
+      - series: 'falcon_standby_failing{vm="dr"}'
+        values: 0x40 stale
+      - series: 'falcon_standby_failing{vm="promoted"}'
+        values: 0x10 stale
+      - series: 'falcon_serving{vm="promoted",replica="h1"}'
+        values: _x11 1x60
+    alert_rule_test:
+      - alertname: FalconStandbyLagging
+        eval_time: 18m
+        exp_alerts: []
+      - alertname: FalconStandbyLagging
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: { vm: dr, severity: warning }
+            exp_annotations:
+              summary: 'The standby dr lags by over 15 minutes, or its updates fail.'
+              remedy: falcon standby dr
+      - alertname: FalconStandbyUnknown
+        eval_time: 40m
+        exp_alerts: []
+      - alertname: FalconStandbyUnknown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { vm: dr, severity: warning }
+            exp_annotations:
+              summary: 'The command that updates the standby dr cannot be scraped.'
+              remedy: falcon status dr

@@ -13,6 +13,7 @@ import type { FleetState } from '../../src/fleet/state.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { catalog } from '../../src/metrics/catalog.js';
+import { renderStandby, standbyMetrics } from '../../src/metrics/standby.js';
 import { Exporter } from '../../src/metrics/exporter.js';
 import { render } from '../../src/metrics/render.js';
 import type { MetricsSample } from '../../src/metrics/sample.js';
@@ -95,6 +96,21 @@ await t.test('the text', async (t) => {
   t.notMatch(await render(sampleOf(1)), /falcon_(health|failures|member|fleet)/, 'a backup knows no verdict');
 });
 
+void t.test("a standby's lag is the age of each host's point", async (t) => {
+  const hosts = [
+    { node: 'h1', pointAt: '2026-03-02T01:00:00.000Z' },
+    { node: 'h2', pointAt: null },
+  ];
+  const text = await renderStandby(
+    { cluster: 'dr', hosts, isFailing: true },
+    Date.parse('2026-03-02T01:00:42Z'),
+  );
+  t.match(text, 'falcon_standby_lag_seconds{replica="h1",vm="dr"} 42\n');
+  t.match(text, 'falcon_standby_lag_seconds{replica="h2",vm="dr"} +Inf\n');
+  t.match(text, 'falcon_standby_failing{vm="dr"} 1\n');
+  t.equal(promtool(['check', 'metrics'], text), 'ok');
+});
+
 t.test('the alert rules pass their tests, and each has one', (t) => {
   t.equal(promtool(['test', 'rules', join(repositoryRoot, 'test/unit/alerts.test.yml')]), 'ok');
   for (const [, name] of read('cluster/monitoring/alerts.yml').matchAll(/- alert: (\w+)/g)) {
@@ -118,7 +134,7 @@ t.test('the queries of the dashboard are valid', (t) => {
 });
 
 t.test('rules, dashboard and manual name only metrics that exist, and the manual names all', (t) => {
-  const known = catalog.map(({ name }) => name);
+  const known = [...catalog, ...Object.values(standbyMetrics)].map(({ name }) => name);
   const namedIn = (path: string): string[] =>
     read(path)
       .match(/\bfalcon_[a-z_]+/g)!

@@ -5,6 +5,8 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { checkHealth, healthLine, healthOf } from '../../operations/observe/health.js';
+import { readStandby } from '../../operations/observe/standby.js';
+import type { StandbyStatus } from '../../operations/observe/standby.js';
 import { findAll, sayMoved } from '../../operations/moved.js';
 import { answered, fetchAll, refuseSilence, verdictBearer } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';
@@ -17,7 +19,7 @@ export const status: Command = {
   about:
     'Prints the line of falcon health, then for each replica its role, whether it is in sync and ready, and what is wrong.\n' +
     'A replica that does not respond has an error code in place of its role, and the reason if its log has one.\n' +
-    'The exit code is 4 if no replica responds, and otherwise 0. For monitoring, use falcon health.',
+    'A standby has its lag instead. The exit code is 4 if no replica responds, and otherwise 0. For monitoring, use falcon health.',
   options: {
     json: { type: 'boolean', help: 'print an array with one object per replica' },
     verbose: {
@@ -34,7 +36,7 @@ export const status: Command = {
     if (now.configError !== undefined && answered(rows).length === 0) throw now.configError;
     sayMoved(looked, output);
     await print(now, rows, options, output);
-    refuseSilence(now, rows);
+    if ((await standbyOf(now, rows)) === null) refuseSilence(now, rows);
     return exitCodes.ok;
   },
 };
@@ -59,13 +61,20 @@ async function watch(place: OpenCluster, options: Options, output: Output): Prom
   return exitCodes.ok;
 }
 
+async function standbyOf(place: OpenCluster, rows: readonly StatusRow[]): Promise<StandbyStatus | null> {
+  return answered(rows).length > 0 ? null : await readStandby(place, rows);
+}
+
 async function print(
   place: OpenCluster,
   rows: readonly StatusRow[],
   options: Options,
   output: Output,
 ): Promise<void> {
-  if (options.flag('json')) return output.out(JSON.stringify(rows));
+  if (options.flag('json')) {
+    const standby = await standbyOf(place, rows);
+    return output.out(JSON.stringify(standby === null ? rows : rows.map((row) => ({ ...row, standby }))));
+  }
   const bearer = await verdictBearer(place, rows);
   const health = answered(rows).length > 0 ? healthOf(place, rows, bearer) : await checkHealth(place, rows);
   for (const line of folded(healthLine(health))) output.out(line);

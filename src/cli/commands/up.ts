@@ -1,4 +1,7 @@
+import { openCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
 import { startCluster } from '../../operations/lifecycle/start.js';
+import { promote, refuseReplaced } from '../../operations/revert/promote.js';
 import type { Command } from '../command.js';
 
 export const up: Command = {
@@ -15,15 +18,21 @@ export const up: Command = {
     foreground: { type: 'boolean', help: 'stay in the foreground, and stop the cluster on ctrl-C' },
     'no-wait': { type: 'boolean', help: 'do not wait until the cluster serves' },
     'allow-twin': { type: 'boolean', help: 'start a restored VM although its original runs, or the reverse' },
+    promote: { type: 'boolean', help: 'start a standby at its newest point, and end its updates' },
   },
   async run(directory, options, output) {
+    const [node, allowTwin] = [options.value('node'), options.flag('allow-twin')];
+    if (options.flag('promote') && node !== null)
+      throw new FalconError('USAGE', '--promote starts the whole VM: it cannot be used with --node');
+    if (options.flag('promote')) await promote(directory, allowTwin, output);
+    else if (node === null && !allowTwin) await refuseReplaced(openCluster(directory));
     return startCluster(
       directory,
       {
-        node: options.value('node'),
+        node,
         foreground: options.flag('foreground'),
         noWait: options.flag('no-wait'),
-        allowTwin: options.flag('allow-twin'),
+        allowTwin,
       },
       output,
     );

@@ -26,14 +26,14 @@ type Origin = z.infer<typeof originSchema>;
 
 const originFile = 'restored.json';
 
-const off: readonly VmState[] = ['down', 'stopped'];
+const off: readonly VmState[] = ['down', 'stopped', 'standby'];
 const uncertain: readonly VmState[] = ['unknown', 'invalid'];
 
 export function writeOrigin(directory: string, origin: Origin): void {
   replaceFile(join(directory, originFile), `${JSON.stringify(origin)}\n`);
 }
 
-function originOf(directory: string): Origin | null {
+export function originOf(directory: string): Origin | null {
   return readRecord(
     join(directory, originFile),
     (value): value is Origin => originSchema.safeParse(value).success,
@@ -64,6 +64,16 @@ function originOrNull(directory: string): Origin | null {
 
 export function twinText({ cluster, directory, state }: ListedVm): string {
   return `${cluster} in ${directory} is the same VM, and ${uncertain.includes(state) ? 'may be' : 'is'} running`;
+}
+
+/** Before a standby is promoted. Separate networks are no excuse then: both would take writes. Errors: TWIN_RUNNING. */
+export async function refuseRunningOriginal(place: ClusterPlace): Promise<void> {
+  const from = originOf(place.directory)?.from;
+  const original = (await findTwins(place)).find(
+    ({ cluster, state }) => cluster === from && !uncertain.includes(state),
+  );
+  if (original !== undefined)
+    throw new FalconError('TWIN_RUNNING', `${twinText(original)}; stop it first, or pass --allow-twin`);
 }
 
 /** Before a VM starts. Network namespaces isolate it, so a twin is then only reported. Errors: TWIN_RUNNING. */

@@ -23,6 +23,8 @@ import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
+import { readStandby, standbyText } from './standby.js';
+import type { StandbyStatus } from './standby.js';
 import { concerns, faultsText, leaderOf } from './survival.js';
 import { awaitedNames, queuedText, resyncText } from './wait-reasons.js';
 
@@ -41,6 +43,8 @@ export interface Health {
   readonly weakSettings?: readonly string[];
   /** The paths between members that are down, as `reason` says too. Absent: none. */
   readonly deadPaths?: readonly string[];
+  /** The cluster is a standby, as `reason` says too. Absent: it is none. */
+  readonly standby?: StandbyStatus;
 }
 
 type Member = MemberVerdict<string>;
@@ -89,6 +93,8 @@ async function orphanTexts(cluster: OpenCluster, row: StatusRow): Promise<string
 async function judge(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
   if (answered(rows).length > 0) return healthOf(cluster, rows, await verdictBearer(cluster, rows));
   if (!hasMachines(cluster)) refuseElsewhere(cluster);
+  const standby = await readStandby(cluster, rows);
+  if (standby !== null) return { state: 'STOPPED', reason: standbyText(standby), remedy: null, standby };
   const fates = await Promise.all(rows.map((row) => fateOf(cluster, row)));
   const majority = majorityOf(rows.length);
   // Without a majority nobody serves, whatever has become of the others.

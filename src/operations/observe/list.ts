@@ -8,10 +8,17 @@ import { asFalconError } from '../../lib/errors.js';
 import { knownVms } from '../known-vms.js';
 import type { KnownVm } from '../known-vms.js';
 import { answered, fetchAll, verdictBearer } from '../replicas.js';
+import { readStandby } from './standby.js';
 
 /** `down`: no replica runs. `unknown`: those that would know could not be asked. `invalid`: see `error`. */
 export type VmState =
-  'serving' | NonNullable<Verdict<string>['outage']> | 'no-primary' | 'down' | 'unknown' | 'invalid';
+  | 'serving'
+  | NonNullable<Verdict<string>['outage']>
+  | 'no-primary'
+  | 'down'
+  | 'standby'
+  | 'unknown'
+  | 'invalid';
 
 export interface ListedVm extends KnownVm {
   readonly state: VmState;
@@ -32,9 +39,14 @@ export async function inspectVm(vm: KnownVm): Promise<ListedVm> {
     const rows = await fetchAll(place);
     const primary = await verdictBearer(place, rows);
     const verdict = primary && verdictOf(primary);
+    const isStandby = answered(rows).length === 0 && (await readStandby(place, rows)) !== null;
     return {
       ...vm,
-      state: verdict === null ? stateWithoutPrimary(rows) : (verdict.outage ?? 'serving'),
+      state: isStandby
+        ? 'standby'
+        : verdict === null
+          ? stateWithoutPrimary(rows)
+          : (verdict.outage ?? 'serving'),
       tolerated: verdict?.serving === true ? verdict.tolerated : null,
       replicas: { answering: answered(rows).length, configured: rows.length },
       address: place.config.vm.kind === 'qemu' ? place.config.vm.address : null,

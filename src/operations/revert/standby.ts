@@ -1,0 +1,211 @@
+/** A second site: a stopped cluster whose disks are updated to each new point of a repository. */
+import { formatTarget, parseTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { writeConfig } from '../../api/directory/cluster.js';
+import type { StandbyRecord } from '../../api/directory/standby.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { listed } from '../../lib/names.js';
+import { falconCommand } from '../../lib/shell.js';
+import { monotonicMs } from '../../lib/time.js';
+import { formatBytes } from '../../lib/units.js';
+import { listPoints } from '../archive/point-commands.js';
+import { openPoint } from '../archive/point-link.js';
+import type { PointReader } from '../archive/point-reader.js';
+import { Work } from '../archive/work.js';
+import { originOf, writeOrigin } from '../lifecycle/twins.js';
+import { readStandby } from '../observe/standby.js';
+import type { StandbyStatus } from '../observe/standby.js';
+import type { Output } from '../output.js';
+import { stepProgress } from '../progress.js';
+import { onEach, serversAmong, withMembers } from './members.js';
+import type { Member } from './members.js';
+import { newBranchId, PointUpdate, sourceOf, whyIncompatible } from './point-update.js';
+import type { Target } from './point-update.js';
+
+export interface Conversion {
+  readonly from: ArchiveTarget;
+  /** Called before disks that have been in use are overwritten, with the sentence that says so. Rejects to abort. */
+  readonly confirm: (loss: string) => Promise<void>;
+}
+
+interface Job {
+  readonly place: OpenCluster;
+  readonly from: string;
+  readonly point: PointReader;
+  readonly members: readonly Member[];
+  readonly work: Work;
+  readonly output: Output;
+}
+
+const refusal = (why: string): FalconError => new FalconError('STANDBY_REFUSED', why);
+
+/**
+ * Updates a standby to the newest point. `conversion` first makes the cluster one, or changes its repository.
+ * Errors: STANDBY_REFUSED, HOST_UNREACHABLE, BACKUP_INVALID, DISK_FAILED, INTERRUPTED, those of `confirm`.
+ */
+export async function updateStandby(
+  directory: string,
+  conversion: Conversion | null,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const place = openCluster(directory);
+  const from = conversion === null ? (await requireStandby(place)).from : formatTarget(conversion.from);
+  const work = new Work(stepProgress(interrupt, output));
+  const repository = { target: parseTarget(from), host: null };
+  const point = await openPoint(repository, undefined, { work, warn: output.say }, interrupt);
+  try {
+    const { vm } = place.config;
+    const why = vm.kind === 'qemu' ? whyIncompatible(point, vm) : 'the cluster has no VM';
+    if (why !== null) throw refusal(why);
+    await withMembers(place, 'any', output, async (members) => {
+      const job = { place, from, point, members, work, output };
+      const running = members.filter(({ state }) => state.running).map(({ name }) => name);
+      if (running.length > 0)
+        throw refusal(`the VM's replicas run on ${listed(running)}; stop them with falcon down`);
+      if (conversion === null) requireFollowing(job);
+      else await convert(job, conversion);
+      await update(job);
+    });
+  } finally {
+    point.close();
+  }
+}
+
+/** Errors: STANDBY_REFUSED. */
+async function requireStandby(place: OpenCluster): Promise<StandbyStatus> {
+  const status = await readStandby(place);
+  if (status === null)
+    throw refusal('no host that can be reached is a standby; --from makes the cluster one');
+  return status;
+}
+
+/** Without an operator, nothing that is newer than the point is overwritten. Errors: STANDBY_REFUSED. */
+function requireFollowing({ members, point, from }: Job): void {
+  const promoted = members.find(({ state }) => state.standby === null);
+  if (promoted !== undefined) throw refusal(`${promoted.name} was promoted; --from overwrites its disks`);
+  const ahead = members.find(({ state }) => (state.standby?.point?.at ?? '') > point.manifest.createdAt);
+  if (ahead !== undefined)
+    throw refusal(`${ahead.name} has a newer point than any in ${from}; --from overwrites it`);
+}
+
+/** Every member gets its record before any disk changes. So a member without one has been promoted. */
+async function convert({ place, from, point, members, output }: Job, { confirm }: Conversion): Promise<void> {
+  const { directory, config } = place;
+  const joining = members.filter(({ state }) => state.standby === null);
+  if (joining.length > 0 && members.length < config.nodes.length)
+    throw refusal('all of its hosts must be reachable, since one that is left out could start the VM');
+  const isFresh = originOf(directory) !== null && joining.every(({ state }) => state.servedView === 0);
+  const isAhead = members.some(({ state }) => (state.standby?.point?.at ?? '') > point.manifest.createdAt);
+  if (isAhead || (joining.length > 0 && !isFresh)) {
+    const keep = falconCommand('backup', directory, '--to', 'FILE', '--download');
+    const loss = `The disks of ${config.cluster} are overwritten with the point of ${point.manifest.createdAt}. What only they hold is lost; ${keep} saves it.`;
+    output.say(loss);
+    await confirm(loss);
+  }
+  // Its units no longer start with their hosts.
+  await onEach(joining, ({ link }) => link.call('stop'));
+  await onEach(members, ({ link }) => link.call('hold'));
+  await onEach(members, ({ link, state }) =>
+    link.call('setStandby', { from, point: state.standby?.point ?? null }),
+  );
+}
+
+async function update(job: Job): Promise<void> {
+  const { place, from, point, members, work, output } = job;
+  const { name, manifest } = point;
+  if (manifest.cluster !== place.config.cluster && originOf(place.directory)?.from !== manifest.cluster)
+    writeOrigin(place.directory, { from: manifest.cluster, allowTwin: false });
+  const due = serversAmong(members).filter(({ state }) => state.standby?.point?.at !== manifest.createdAt);
+  if (due.length === 0) return output.out(`the standby has the newest point, ${name}`);
+  const source = await sourceOf(point, qemuVmOf(await growDisks(job)));
+  const update = new PointUpdate(source, newBranchId());
+  const targets: Target[] = [];
+  await onEach(due, (member) =>
+    member.link.call('hold').then(
+      (held) => void targets.push({ ...member, held }),
+      (error: unknown) => void update.failures.set(member.name, asFalconError(error)),
+    ),
+  );
+  await update.stage(targets, work);
+  await update.commit(null, targets);
+  const updated = due.filter((member) => !update.failures.has(member.name));
+  const { diskDamageAt, readFrom } = source.history;
+  const record: StandbyRecord = { from, point: { name, at: manifest.createdAt, diskDamageAt, readFrom } };
+  await onEach(updated, ({ link }) => link.call('setStandby', record));
+  if (updated.length > 0)
+    output.out(
+      `${listed(updated.map((one) => one.name))}: updated to ${name}; ${formatBytes(update.transferredBytes)} transferred`,
+    );
+  const [failure, ...more] = update.failures.values();
+  for (const other of more) output.say(formatError(other));
+  if (failure !== undefined) throw failure;
+}
+
+/** The disks follow the point's growth. Returns the new configuration. */
+async function growDisks({ place, point, members }: Job): Promise<ClusterConfig> {
+  const grown = (config: ClusterConfig): ClusterConfig => {
+    const vm = qemuVmOf(config);
+    const sizes = point.manifest.vm.disks.map(({ sizeMiB }) => sizeMiB);
+    if (vm.disks.every(({ sizeMiB }, at) => sizeMiB >= sizes[at]!)) return config;
+    const disks = vm.disks.map((disk, at) => ({ ...disk, sizeMiB: Math.max(disk.sizeMiB, sizes[at]!) }));
+    return { ...config, vm: { ...vm, disks } };
+  };
+  for (const { name } of members) {
+    const config = await place.host(name).config();
+    if (grown(config) !== config) await place.host(name).configure(grown(config));
+  }
+  if (grown(place.config) !== place.config) writeConfig(place.directory, grown(place.config));
+  return grown(place.config);
+}
+
+/** Updates after each new point, and repeats what fails. Returns after a promotion or a signal. */
+export async function followRepository(
+  directory: string,
+  onStatus: (status: StandbyStatus | null, isFailing: boolean) => void,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const place = openCluster(directory);
+  let [retryAt, lastError] = [0, null as string | null];
+  for (; interrupt.signal === null; await interrupt.pause(bounds.standbyPollMs)) {
+    const status = await readStandby(place);
+    onStatus(status, lastError !== null || status === null);
+    if (status === null && (await isPromoted(place)))
+      return output.out('the cluster is no standby, so it is not updated');
+    if (status === null || monotonicMs() < retryAt) continue;
+    try {
+      const newest = (await listPoints({ target: parseTarget(status.from), host: null })).findLast(
+        ({ kind }) => kind !== null,
+      );
+      if (newest !== undefined && (await lacks(place, newest.name)))
+        await updateStandby(directory, null, interrupt, output);
+      lastError = null;
+    } catch (error) {
+      if (asFalconError(error).code === 'INTERRUPTED') return;
+      if (formatError(error) !== lastError) output.say(formatError(error));
+      [retryAt, lastError] = [monotonicMs() + bounds.standbyRetryMs, formatError(error)];
+    }
+    onStatus(await readStandby(place), lastError !== null);
+  }
+}
+
+/** Whether a host that has disks responds, and holds another point. */
+async function lacks({ config, host }: OpenCluster, point: string): Promise<boolean> {
+  const asked = await Promise.allSettled(
+    config.nodes.filter(({ vm }) => vm).map(({ name }) => host(name).targets()),
+  );
+  return asked.some((one) => one.status === 'fulfilled' && one.value.standby?.point?.name !== point);
+}
+
+/** Hosts that do not respond prove nothing. */
+async function isPromoted({ config, host }: OpenCluster): Promise<boolean> {
+  const asked = await Promise.allSettled(config.nodes.map(({ name }) => host(name).targets()));
+  return asked.some((one) => one.status === 'fulfilled' && one.value.standby === null);
+}
