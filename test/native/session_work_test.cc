@@ -5,7 +5,7 @@
 #include <array>
 #include <cstdlib>
 #include <filesystem>
-#include <functional>
+#include <new>
 #include <string>
 #include <vector>
 
@@ -26,6 +26,9 @@ thread_local size_t largest_block_bytes = 0;
   void* block = std::malloc(bytes == 0 ? 1 : bytes);
   if (block == nullptr) std::abort();
   return block;
+}
+[[gnu::noinline]] void* operator new(size_t bytes, const std::nothrow_t& /*tag*/) noexcept {
+  return operator new(bytes);
 }
 [[gnu::noinline]] void operator delete(void* block) noexcept {
   ++heap_operations;
@@ -71,7 +74,7 @@ class Resync : public Pair {
   Sessions& sessions(PeerId i) { return member[i].plane->sessions(); }
 
   // Runs one step of a plane's thread.
-  void Step(const std::function<void()>& step) {
+  void Step(const auto& step) {
     const size_t before = heap_operations;
     step();
     most_ = std::max(most_, heap_operations - before);
