@@ -66,14 +66,19 @@ void t.test('a link that breaks stores nothing and restores nothing', async (t) 
   vm.disks[0] = randomBytes(4 * mebibyte);
   t.match(await refusal(vm.backUp(start + day)), /^HOST_UNREACHABLE .*Connection reset/);
   t.same(readdirSync(vm.repository), before);
+  const halfLine = `echo 'falcon-repository {"opened":{"id":"a","base":null}}'; printf 'falcon-repository {"ch'`;
+  sshToHere(t, `${halfLine}; ${lost}`);
+  t.match(await refusal(vm.backUp(start + day)), /^HOST_UNREACHABLE .*Connection reset/, 'within a line');
 
-  sshToHere(t, `${run} 2>/dev/null | ${cut}; ${lost}`);
+  const temporary = temporaryDirectory(t);
+  sshToHere(t, `TMPDIR=${temporary} ${run} 2>/dev/null | ${cut}; ${lost}`);
   const directory = join(folder, 'restored');
   t.match(
     (await falcon('restore', directory, `vault:${vm.repository}`, ...small)).err,
     /HOST_UNREACHABLE.*reset/,
   );
   t.notOk(existsSync(directory));
+  t.same(readdirSync(temporary), [], 'the target has cleaned up');
 });
 
 void t.test("the manual's forced command adds and reads points, and removes none", async (t) => {

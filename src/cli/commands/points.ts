@@ -168,12 +168,8 @@ export const pointsSend: Command = {
   about: 'A command that reads a point runs this over ssh, on the machine that has the repository DIR.',
   options: atOption,
   async run(directory, options, output) {
-    await servePoint(
-      parseTarget(directory).directory,
-      choiceOf(options, output),
-      process.stdin,
-      process.stdout,
-    );
+    const stdout = process.stdout.removeAllListeners('error');
+    await servePoint(parseTarget(directory).directory, choiceOf(options, output), process.stdin, stdout);
     return exitCodes.ok;
   },
 };

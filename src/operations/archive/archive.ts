@@ -184,7 +184,7 @@ async function* inputLines(base: Base | null, digests?: AsyncIterable<ChunkDiges
 /** They pay only where the stream crosses a network. `remote`: the replica that is read, unless it is on this machine. */
 async function sendsDeltas({ place, to }: Job, remote: string | null): Promise<boolean> {
   if (to.kind !== 'repository') return false;
-  if (remote === null) return to.target.ssh !== null;
+  if (remote === null) return (to.target.ssh ?? to.target.host ?? null) !== null;
   return (await place.host(remote).installed()).formats.protocol.newest >= deltaBackupProtocol;
 }
 

@@ -91,16 +91,24 @@ export async function servePoint(
   const reply = (payload: Buffer): Promise<unknown> =>
     new Promise((resolve) => output.write(formatMessage({ reply: true }, payload), resolve));
   output.write(`\n${marker}\n`);
-  const { context, stop } = remoteContext((notice) => output.write(formatMessage(notice)));
+  // The point is closed in order, also after a signal or when the client has gone.
+  const watch = setInterval(() => interrupt.signal !== null && input.destroy(), bounds.pollMs);
+  output.on('error', () => input.destroy());
+  const requireClient = (): void => {
+    interrupt.check();
+    if (input.destroyed) throw new FalconError('INTERRUPTED', 'the client has gone');
+  };
+  const { context, stop } = remoteContext((notice) => output.write(formatMessage(notice)), requireClient);
   let point: StoredPoint | null = null;
   try {
-    point = await StoredPoint.open(directory, choice, context, interrupt).finally(() => interrupt.dispose());
+    point = await StoredPoint.open(directory, choice, context, interrupt);
     const { name, label, manifest } = point;
     await reply(await packJson({ name, label, manifest: formatManifest(manifest) }));
     for (let message = await readMessage(reader); message !== null; message = await readMessage(reader))
       await reply(await answer(point, requestSchema.parse(message.head), message.payload));
   } finally {
     stop();
+    clearInterval(watch);
     interrupt.dispose();
     input.destroy();
     point?.close();

@@ -21,7 +21,7 @@ export type Notice = z.infer<typeof noticeSchema>;
  */
 export function remoteContext(
   send: (notice: Notice) => void,
-  onStep: () => void = () => undefined,
+  onStep: () => void,
 ): { readonly context: Context; readonly stop: () => void } {
   let reportAt = 0;
   const onProgress: StepProgress = (step, bytes, ofBytes) => {

@@ -72,9 +72,10 @@ export async function openTarget(
   const digests = new PassThrough({ objectMode: true });
   const expect = async <Key extends 'opened' | 'received'>(key: Key): Promise<NonNullable<Message[Key]>> => {
     for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
-      const at = line.value.indexOf(prefix);
-      const message: Message =
-        at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
+      const message = parseMessage(line.value);
+      // A link that breaks may cut the last line.
+      if (message === null && (await lines.next()).done === true) break;
+      if (message === null) throw new FalconError('BACKUP_FAILED', `${ssh} has sent an invalid message`);
       const wanted = message[key];
       relayNotice(message, { work, warn });
       if (message.chunk !== undefined) digests.write(message.chunk);
@@ -102,6 +103,16 @@ export async function openTarget(
     close();
     child.kill();
     throw error;
+  }
+}
+
+/** A line of the login shell is an empty message. null: it is invalid. */
+function parseMessage(line: string): Message | null {
+  const at = line.indexOf(prefix);
+  try {
+    return at < 0 ? {} : messageSchema.parse(JSON.parse(line.slice(at + prefix.length)));
+  } catch {
+    return null;
   }
 }
 
