@@ -6,6 +6,7 @@ import { majorityOf } from '../../guest/protection.js';
 import type { NotedDisks } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { readStandby } from '../observe/standby.js';
 import { answered, primaryOf, refuseSilence } from '../replicas.js';
 
 /** It is powered off, or no replica responds. */
@@ -14,8 +15,11 @@ export function mayBeStopped(rows: readonly StatusRow[]): boolean {
   return primary === null ? answered(rows).length === 0 : verdictOf(primary).outage === 'stopped';
 }
 
-/** The member that served last (src/guest/disk-origin.ts). Errors: BACKUP_REFUSED, those of refuseSilence. */
+/** The member that served last (src/guest/disk-origin.ts), or a standby's with the newest point. Errors: BACKUP_REFUSED, those of refuseSilence. */
 export async function newestDisks(place: OpenCluster, rows: readonly StatusRow[]): Promise<string> {
+  const standby = answered(rows).length === 0 ? await readStandby(place, rows) : null;
+  const holder = standby?.hosts.find(({ pointAt }) => pointAt !== null && pointAt === standby.pointAt);
+  if (holder !== undefined) return holder.node;
   const notes = new Map<string, NotedDisks>();
   await Promise.allSettled(
     place.config.nodes.map(async ({ name }) => notes.set(name, await place.host(name).disks())),

@@ -21,6 +21,8 @@ const originSchema = z.object({
   from: z.string(),
   /** An operator has said that it may run beside that one. */
   allowTwin: z.boolean(),
+  /** When this cluster last took that one's place as a promoted standby, in ISO 8601. */
+  promotedAt: z.string().optional(),
 });
 type Origin = z.infer<typeof originSchema>;
 

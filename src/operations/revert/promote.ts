@@ -14,7 +14,7 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { formatDuration } from '../../lib/units.js';
 import { openPoint } from '../archive/point-link.js';
 import { Work } from '../archive/work.js';
-import { originOf, refuseRunningOriginal, refuseTwin } from '../lifecycle/twins.js';
+import { originOf, refuseRunningOriginal, refuseTwin, writeOrigin } from '../lifecycle/twins.js';
 import { readStandby } from '../observe/standby.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
@@ -47,6 +47,8 @@ export async function promote(directory: string, allowTwin: boolean, output: Out
     if (waiting.length === members.length) await chooseNewest(place, members, output);
     await onEach(waiting, ({ link }) => link.call('setStandby', null));
   });
+  const origin = originOf(place.directory);
+  if (origin !== null) writeOrigin(place.directory, { ...origin, promotedAt: new Date().toISOString() });
 }
 
 /** The hosts may hold different points, and their notes may name any host as the last that served. */
@@ -86,7 +88,10 @@ export async function refuseReplaced(place: OpenCluster): Promise<void> {
   const { directory, config } = place;
   const late = setTimeout(bounds.replacedCheckMs, null, { ref: false });
   const newest = await Promise.race([newestManifest(place).catch(() => null), late]);
-  if (newest === null || [config.cluster, originOf(directory)?.from].includes(newest.cluster)) return;
+  if (newest === null || newest.cluster === config.cluster) return;
+  // Its predecessor's points are the newest until it has made one itself.
+  const origin = originOf(directory);
+  if (newest.cluster === origin?.from && newest.createdAt <= (origin.promotedAt ?? newest.createdAt)) return;
   if (answered(await fetchAll(place)).some(hasRunningGuest)) return;
   throw new FalconError(
     'TWIN_RUNNING',

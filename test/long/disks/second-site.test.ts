@@ -54,7 +54,9 @@ async function until(what: string, holds: () => Promise<boolean>): Promise<void>
 }
 
 async function pointTimeOf({ directory }: LiveCluster): Promise<number> {
-  const { standby } = JSON.parse((await falcon('health', directory, '--json')).out) as Health;
+  const { standby } = (
+    JSON.parse((await falcon('status', directory, '--json')).out) as Pick<Health, 'standby'>[]
+  )[0]!;
   return Math.min(...standby!.hosts.map(({ pointAt }) => Date.parse(pointAt ?? '')));
 }
 
@@ -86,6 +88,7 @@ void t.test('faults of a standby', options(), async (t) => {
     out: /^STOPPED: it is a standby of vault:\S+, with a lag\s+of\s+\d+/,
   });
   t.match((await falcon('list')).out, /standby/);
+  t.notMatch((await falcon('doctor', directory)).out, /STANDBY_REFUSED/);
   t.match(await falcon('standby', first.directory, ...from, '--yes'), { status: 8, err: /falcon down/ });
 
   t.match(await falcon('disk', 'resize', first.directory, '--disk', 'disk0', '--size', '8M'), { status: 0 });
@@ -243,12 +246,12 @@ void t.test('PostgreSQL survives the loss of its site', options(), async (t) => 
   await follower.out.expect(/is no standby/);
   await withProtection(second);
   t.match(await schedule(second, '--continue'), { status: 0 });
-  t.match(await first.up(), { status: 8, err: /TWIN_RUNNING.*has continued its repository/ });
 
   times.length = kept;
   const stopSecondWriter = startWriter(second, times);
   await until('a point of the second site', async () => (await second.primary()).schedule?.last?.ok === true);
   t.match((await second.primary()).schedule?.last?.detail, /incremental/);
+  t.match(await first.up(), { status: 8, err: /TWIN_RUNNING.*has continued its repository/ });
   t.match(await falcon('down', first.directory), { status: 0 });
   const converted = await falcon('standby', first.directory, '--from', repository, '--yes');
   t.equal(converted.status, 0);
