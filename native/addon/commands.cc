@@ -94,7 +94,8 @@ Command ReleaseOutput(const Fields& f) {
   OutputRule rule{f.Number("rule"), f.Flag("alone"), {}};
   static_assert(static_cast<uint64_t>(-1) == Relied::kAtCapture);
   for (const Fields& one : f.List("relied"))
-    rule.relied.push_back({one.peer(), one.Number("since"), one.Number("covered")});
+    rule.relied.push_back(
+        {one.peer(), one.Number("since"), one.Number("covered"), one.Flag("repairable")});
   return Call(&DataPlane::ReleaseOutput, f.view(), rule);
 }
 
@@ -176,6 +177,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"transferAttach", [](In f) {
        return CallLane(&Lane::Attach, f, f.Grant("inbox"), f.Grant("ram")); }},
     {"transferLimitDisks", [](In f) { return CallLane(&Lane::LimitDisks, f, f.Bytes("changes")); }},
+    {"transferCollecting", [](In) -> Command { return [](Plane& p) { p.sessions().Collecting(); }; }},
     {"transferCollected", [](In f) -> Command {
        return [id = f.session(), file = f.Text("file")](Plane& p) {
          p.sessions().Collected(id, file); }; }},
@@ -183,10 +185,12 @@ const std::unordered_map<std::string, Reader> kCommands = {
        return CallLane(&Lane::Round, f, f.Number<uint32_t>("round"), f.Number<RoundPages>("pages"),
                        f.Flag("final"), f.Number("from")); }},
     {"transferSync", OfSession<&Lane::Sync>},
-    {"transferSend", [](In f) { return CallLane(&Lane::Send, f, f.Text("file"), f.Flag("passive")); }},
+    {"transferCapture", [](In f) {
+       return CallLane(&Lane::Capture, f, SessionCheckpoint::Order{
+           f.Number<uint32_t>("round"), f.Flag("passive"), f.Flag("paused")}); }},
+    {"transferSend", [](In f) { return CallLane(&Lane::Send, f, f.Text("file")); }},
     {"transferLook", OfSession<&Lane::Look>},
     {"transferTake", [](In f) { return CallLane(&Lane::Take, f, f.Text("file")); }},
-    {"transferSettle", OfSession<&Lane::Settle>},
     {"transferRelease", OfSession<&Lane::Release>},
     {"transferRings", OfSession<&Lane::Rings>},
     {"transferApply", OfSession<&Lane::Apply>},
@@ -197,6 +201,9 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"transferRebase", [](In f) -> Command {
        return [peer = f.peer(), epoch = f.Number("epoch")](Plane& p) {
          p.sessions().Rebase(peer, epoch); }; }},
+
+    {"repairAccept", [](In) -> Command { return [](Plane& p) { p.sessions().repairs().target().Accept(); }; }},
+    {"repairRefuse", [](In) -> Command { return [](Plane& p) { p.sessions().repairs().target().Refuse(); }; }},
 
     {"streamDrop", [](In f) -> Command { return [peer = f.peer()](Plane& p) { p.stream().Drop(peer); }; }},
     {"streamCover", [](In f) -> Command {

@@ -43,7 +43,7 @@ constexpr const char* kEventNames[] = {"promised",
                                        "overdue",
                                        "transfer-opened",
                                        "transfer-round",
-                                       "transfer-copied",
+                                       "transfer-captured",
                                        "transfer-differing",
                                        "transfer-held",
                                        "transfer-sent",
@@ -55,7 +55,6 @@ constexpr const char* kEventNames[] = {"promised",
                                        "transfer-failed",
                                        "transfer-taken",
                                        "transfer-verified",
-                                       "transfer-settled",
                                        "epoch-wrote",
                                        "epoch-anchor",
                                        "epoch-feed-ended",
@@ -64,6 +63,9 @@ constexpr const char* kEventNames[] = {"promised",
                                        "epoch-settled",
                                        "epoch-devices-changed",
                                        "epoch-covers",
+                                       "repair-asked",
+                                       "repair-over",
+                                       "repair-failed",
                                        "urgent"};
 
 template <typename T>
@@ -215,6 +217,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
     o.stream_ring_bytes = static_cast<size_t>(Number(from, "streamRingBytes"));
   for (const auto& [key, time] : {std::pair{"streamLateNs", &o.stream_late},
                                   {"resyncAfterNs", &o.resync_after},
+                                  {"repairAfterNs", &o.repair_after},
                                   {"streamStuckNs", &o.stream_stuck},
                                   {"streamAnchorNs", &o.stream_anchor}}) {
     if (from.Has(key)) *time = static_cast<Nanoseconds>(Number(from, key));
@@ -353,6 +356,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kEpochFeedEnded:
     case PlaneEvent::Kind::kStorageError:
     case PlaneEvent::Kind::kEpochSettled:
+    case PlaneEvent::Kind::kRepairFailed:
     case PlaneEvent::Kind::kUrgent:
     case PlaneEvent::Kind::kVerdicts:
       o.Set("bytes", Bytes(env, event.bytes));
@@ -364,7 +368,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kTransferProgress:
     case PlaneEvent::Kind::kEpochAnchor:
     case PlaneEvent::Kind::kTransferHeld:
-    case PlaneEvent::Kind::kTransferSent:
+    case PlaneEvent::Kind::kTransferCaptured:
     case PlaneEvent::Kind::kTransferArrived: {
       Napi::Array numbers = Napi::Array::New(env, event.numbers.size());
       for (uint32_t i = 0; i < event.numbers.size(); ++i)
@@ -390,6 +394,15 @@ Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& s) {
   Put(held, "p50Us", HeldOutput::WaitedAtMost(s.held_waits, 0.5));
   Put(held, "p99Us", HeldOutput::WaitedAtMost(s.held_waits, 0.99));
   o.Set("held", held);
+  Napi::Object repairs = Napi::Object::New(env);
+  Put(repairs, "count", s.repairs.count);
+  Put(repairs, "pages", s.repairs.pages);
+  Put(repairs, "equal", s.repairs.equal);
+  Put(repairs, "bytes", s.repairs.bytes);
+  Put(repairs, "reportingNs", s.repairs.reporting);
+  Put(repairs, "capturingNs", s.repairs.capturing);
+  Put(repairs, "sendingNs", s.repairs.sending);
+  o.Set("repairs", repairs);
   o.Set("flows", FlowObject(env, s.flows));
   Napi::Object fabric = Napi::Object::New(env);
   Put(fabric, "writes", s.fabric.writes);

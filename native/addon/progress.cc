@@ -45,6 +45,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.voters),
                            number(std::reduce(s.held_waits.begin(), s.held_waits.end())),
                            number(s.held_waited),
+                           number(s.stream.takes_checkpoints),
                            number(s.stream.supported),
                            number(s.stream.fed),
                            number(s.stream.current),

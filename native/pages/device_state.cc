@@ -6,6 +6,9 @@
 #include <cstring>
 #include <string_view>
 
+#include "os/bytes.h"
+#include "os/crc32c.h"
+#include "pages/guest_memory.h"
 #include "pages/page_set.h"
 
 namespace falcon {
@@ -15,6 +18,8 @@ constexpr std::string_view kStateMagic = "FALCVMST";
 constexpr std::string_view kVariablesBlock = "system.flash1";
 // Behind the magic: version, checksum and length.
 constexpr size_t kHeaderRestBytes = 16;
+constexpr size_t kChecksumAt = 12;
+constexpr size_t kLengthAt = 16;  // the checksum covers all from here on
 constexpr size_t kListedPageBytes = sizeof(uint32_t) + kPageBytes;
 constexpr std::array<std::byte, kPageBytes> kZeroPage{};
 
@@ -75,7 +80,41 @@ std::vector<const std::byte*> PagesOf(Reader listed, size_t pages) {
   return contents;
 }
 
+// Appends the next memory block of the file.
+void AppendBlock(Reader* file, std::vector<std::byte>* out) {
+  const auto head = file->rest();
+  file->Text();
+  file->Take(sizeof(uint64_t));
+  auto listed = file->Take(file->Read<uint32_t>() * kListedPageBytes);
+  if (file->cut()) return;
+  Append(out, head.first(static_cast<size_t>(listed.data() - head.data())));
+  const size_t count_at = out->size() - sizeof(uint32_t);
+  uint32_t count = 0;
+  for (; !listed.empty(); listed = listed.subspan(kListedPageBytes)) {
+    if (IsZeroPage(&listed[sizeof(uint32_t)])) continue;
+    Append(out, listed.first(kListedPageBytes));
+    ++count;
+  }
+  std::memcpy(&(*out)[count_at], &count, sizeof count);
+}
+
 }  // namespace
+
+std::vector<std::byte> WithoutZeroPages(std::span<const std::byte> state) {
+  Reader file(state);
+  const bool has_devices = !TakeDeviceList(&file).empty();
+  auto blocks = file.Read<uint32_t>();
+  std::vector<std::byte> out;
+  Append(&out, state.first(state.size() - file.rest().size()));
+  for (; has_devices && blocks > 0 && !file.cut(); --blocks) AppendBlock(&file, &out);
+  Append(&out, file.rest());
+  if (file.cut() || out.size() == state.size()) return {state.begin(), state.end()};
+  const uint64_t length = out.size();
+  std::memcpy(&out[kLengthAt], &length, sizeof length);
+  const uint32_t checksum = Crc32c(std::span(out).subspan(kLengthAt));
+  std::memcpy(&out[kChecksumAt], &checksum, sizeof checksum);
+  return out;
+}
 
 std::span<const std::byte> DeviceListOf(std::span<const std::byte> state) {
   Reader file(state);

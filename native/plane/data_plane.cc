@@ -259,6 +259,7 @@ void DataPlane::FillSnapshot(PlaneSnapshot* s) const {
   replication_.FillSnapshot(s);
   port_.FillSnapshot(s);
   stream_.FillSnapshot(s);
+  s->repairs = sessions_.repairs().totals();
   s->lease_end = gate_.lease_end();
   s->gate_open = gate_.open();
   s->gate_armed = gate_.armed();

@@ -57,6 +57,7 @@ struct PlaneOptions {
   size_t stream_ring_bytes = 0;
   Nanoseconds stream_late = 20 * kMillisecond;    // a longer lag wakes the control plane
   Nanoseconds resync_after = 280 * kMillisecond;  // output has waited as long as for a resync
+  Nanoseconds repair_after = 250 * kMillisecond;  // the same for a repair
   Nanoseconds stream_stuck = 5 * kSecond;         // a backup that takes nothing so long is dropped
   Nanoseconds stream_anchor = 5 * kSecond;        // between two generations of the disks
   // Stands between the log and the guest. Only the test addon has one.
@@ -67,6 +68,8 @@ struct PlaneOptions {
   bool drops_cut_input = false;
   // Another: no epoch waits for the disks of a backup.
   bool ignores_flushes = false;
+  // Another: a repair leaves out the pages that only the backup has written.
+  bool ignores_backups_pages = false;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.
@@ -94,6 +97,7 @@ struct Relied {
   PeerId peer = 0;
   Op since = 0;  // the entry as of which its guest is what it is
   uint64_t covered = 0;
+  bool repairable = false;  // an active backup that the data plane repairs by itself
 };
 
 // Output leaves at once if `alone`, and otherwise when all of `relied` cover it.
@@ -129,10 +133,11 @@ struct PlaneEvent {
     kTransferOpened,     // bytes = length of the first grant (u16), inbox grant, memory grant;
                          // numbers[0] = 1: the guest stays what it is until kTransferArrived
     kTransferRound,      // numbers = figures
-    kTransferCopied,     // source: the last round needs the guest no more
+    kTransferCaptured,   // source: numbers = the guest's pause, the last output that it covers, its
+                         // bytes
     kTransferDiffering,  // source: numbers = as DiskSource::differing; before kTransferRound
     kTransferHeld,       // numbers[0] = op of the vm-sync that delivery stands behind
-    kTransferSent,       // numbers = bytes, number of the last output that the state covers
+    kTransferSent,       // all has left
     kTransferProgress,   // source: numbers = pages of disks that were passed, of all
     kTransferArrived,    // numbers = op, boot op, 1 if the disks are applied atomically
     kTransferApplied,    // all pages are in place
@@ -141,10 +146,9 @@ struct PlaneEvent {
     kTransferFailed,  // bytes = "CODE detail"
     kTransferTaken,
     kTransferVerified,  // bytes = VerifyReport, and what is behind it
-    kTransferSettled,   // all commands before TransferSettle have been carried out
     // The checkpoint stream.
     kEpochWrote,      // bytes = runs of disk extents of 1 MiB: first and count (u32 each)
-    kEpochAnchor,     // numbers = branch, epoch; at: as EpochHistory::Complete
+    kEpochAnchor,     // numbers = branch, epoch, fed; at: as EpochHistory::Complete
     kEpochFeedEnded,  // peer, bytes = "CODE detail"
     kEpochContinued,  // the passive guest here holds an epoch of a new primary: view, op = its
                       // start
@@ -152,6 +156,9 @@ struct PlaneEvent {
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
     kEpochDevicesChanged,  // the passive guest's epoch is its first, or has another set of devices
     kEpochCovers,          // peer holds an epoch with the console input up to number op
+    kRepairAsked,          // peer, the primary, wants to repair the guest of the vm-sync op
+    kRepairOver,           // the guest here is to be activated
+    kRepairFailed,         // primary: peer, bytes = "CODE detail"
     kUrgent,               // peer, bytes: for the side channel (replication/side_channel.cc)
   };
   Kind kind;
@@ -179,6 +186,15 @@ struct StreamTotals {
   Nanoseconds pause = 0;
 };
 
+// Of the repairs that a primary has completed.
+struct RepairTotals {
+  uint64_t count = 0;
+  uint64_t pages = 0, equal = 0;  // that either guest had written, and those that needed no sending
+  uint64_t bytes = 0;             // of the reports and the first epochs
+  // Until the report, then until the checkpoint, then until the backup held it.
+  Nanoseconds reporting = 0, capturing = 0, sending = 0;
+};
+
 // Active backups that output has left without (plane/output/output_backlog.h), as bits: they can
 // still catch up; the rule has them again, and they cover all that has left.
 struct FollowersSnapshot {
@@ -186,7 +202,8 @@ struct FollowersSnapshot {
 };
 
 struct StreamSnapshot {
-  bool supported = false;  // the guest here can be the source
+  bool takes_checkpoints = false;  // the guest's QEMU does
+  bool supported = false;          // the guest here can be the source
   // Members as bits: they get epochs; output relies on them, and they hold all
   // that has left.
   uint32_t fed = 0, current = 0;
@@ -256,6 +273,7 @@ struct PlaneSnapshot {
   Nanoseconds held_waited = 0;
   CommitTimes commit_times;
   StreamSnapshot stream;
+  RepairTotals repairs;
   LanSnapshot lan;
   bool behind = false;  // this guest was not waited for any longer (vm/flows/flow_table.h)
   // Of the built-in service, where that is the guest.

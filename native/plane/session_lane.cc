@@ -162,19 +162,52 @@ bool SessionLane::StandsBehind(Op op, std::span<const std::byte> payload) {
   return true;
 }
 
-void SessionLane::Send(SessionId session, const std::string& path, bool passive) {
-  if (!InSession(session) || source_ == nullptr) return;
-  if (source_->options().disks_only()) {
-    if (Status s = source_->Send(replication_->commit_op(), 0, path, {}); !s.ok())
-      Failed(session, s);
-    return;
+void SessionLane::Capture(SessionId session, SessionCheckpoint::Order order) {
+  if (backlog_->Defers([=, this] { Capture(session, order); })) return;
+  if (!InSession(session) || source_ == nullptr || !holds_ || checkpoint_ != nullptr) return;
+  // The guest may have been lost, and delivery with it.
+  if (port_->held_op() == 0) return Failed(session, "GUEST_WRONG_STATE the guest has gone");
+  checkpoint_ = std::make_unique<SessionCheckpoint>(stream_, source_, order);
+}
+
+int SessionLane::PollCheckpoint() {
+  if (checkpoint_ == nullptr || captured_) return 0;
+  if (checkpoint_->taken() && !checkpoint_->order().paused) holds_ = false;
+  if (!checkpoint_->may_copy() && !checkpoint_->done()) return 0;
+  repairs_->CollectEpochs();
+  if (checkpoint_->may_copy()) {
+    checkpoint_->Copy();
+    return 1;
   }
-  if (port_->held_op() == 0) return;
-  std::vector<std::byte> state;
-  port_->CaptureState(&state, clock_->Now());
-  if (Status s = source_->Send(port_->held_op(), port_->boot_op(), path, state); !s.ok())
-    return Failed(session, s);
-  if (passive) stream_->Feed(source_->options());
+  const SessionId session = source_->options().session;
+  if (!checkpoint_->status().ok()) {
+    Failed(session, checkpoint_->status());
+    checkpoint_.reset();
+    return 1;
+  }
+  captured_ = true;
+  checkpoint_->Finish();
+  TakePending();
+  source_->Round(checkpoint_->order().round, RoundPages::kPending, true, bases_);
+  if (!checkpoint_->order().passive) repairs_->Synced(source_->options(), checkpoint_->op());
+  Emit(PlaneEvent::Kind::kTransferCaptured, session).numbers = {
+      static_cast<uint64_t>(checkpoint_->pause()),
+      port_->commit() == nullptr ? 0 : port_->commit()->captured(),
+      checkpoint_->device_bytes() + checkpoint_->port_state().size()};
+  return 1;
+}
+
+void SessionLane::Send(SessionId session, const std::string& path) {
+  if (!InSession(session) || source_ == nullptr) return;
+  Status status;
+  if (source_->options().disks_only()) {
+    status = source_->Send(replication_->commit_op(), 0, path, {});
+  } else if (captured_ && checkpoint_ != nullptr) {
+    status =
+        source_->Send(checkpoint_->op(), checkpoint_->boot_op(), path, checkpoint_->port_state());
+    checkpoint_.reset();
+  }
+  if (!status.ok()) Failed(session, status);
 }
 
 // A verification begins with a look at a guest that runs.
@@ -192,11 +225,11 @@ void SessionLane::Take(SessionId session, const std::string& path) {
     Failed(session, s);
 }
 
-void SessionLane::Settle(SessionId session) { Emit(PlaneEvent::Kind::kTransferSettled, session); }
-
 void SessionLane::Release(SessionId session) {
   if (!InSession(session)) return;
   if (verify_ != nullptr) verify_->GoesOn(clock_->Now() - port_->held_since());
+  // A checkpoint that is taken after this would not be at the vm-sync.
+  if (checkpoint_ != nullptr && !checkpoint_->taken()) checkpoint_.reset();
   if (std::exchange(holds_, false)) port_->GoOn();
 }
 
@@ -229,6 +262,7 @@ void SessionLane::Install(SessionId session, bool passive) {
   if (port_->held_op() == 0 || port_->held_op() != target_->op())
     return Failed(session, "SYNC_PEER the state is not of this vm-sync");
   stream_->Forget();
+  repairs_->Forget();
   const Status status =
       passive ? stream_->StandBy(target_->options(), target_->plane_state(), target_->boot_op())
               : port_->InstallState(target_->plane_state(), target_->boot_op(), clock_->Now());
@@ -236,6 +270,7 @@ void SessionLane::Install(SessionId session, bool passive) {
   // The guest is a copy of the source's, and of nobody else's, since now.
   bases_->ForgetAll();
   bases_->Begin(transfer_->options().peer, transfer_->options().pages(), target_->resident());
+  if (!passive) repairs_->Synced(target_->options(), target_->op());
   Emit(PlaneEvent::Kind::kTransferInstalled, session);
 }
 
@@ -249,6 +284,10 @@ void SessionLane::Close(SessionId session) {
   if (waiting_.has_value() && waiting_->session == session) waiting_.reset();
   if (transfer_ == nullptr || transfer_->options().session != session) return;
   const PeerId peer = transfer_->options().peer;
+  if (checkpoint_ != nullptr && checkpoint_->taken() && !checkpoint_->order().paused)
+    holds_ = false;
+  checkpoint_.reset();
+  captured_ = false;
   // Delivery may stand for another lane's session.
   const bool resumes = std::exchange(holds_, false) || !transfer_->options().source;
   transfer_->End();
@@ -278,6 +317,7 @@ void SessionLane::LetLeave() {
 
 void SessionLane::End() {
   waiting_.reset();
+  checkpoint_.reset();
   for (std::unique_ptr<TransferSession>* session : {&transfer_, &leaving_}) {
     if (*session == nullptr) continue;
     // Nothing is sent from its buffers any more.
@@ -345,10 +385,11 @@ int SessionLane::Poll(Nanoseconds now) {
   }
   TellArrival();
   GoOnApplying();
+  const int captured = PollCheckpoint();
   // This thread may be a realtime one, and a guest's the ordinary one beside it that gets what is
   // left.
   const bool patient = transfer_->patient();
-  if (patient && transfer_rests_ && now < transfer_due_) return 0;
+  if (patient && transfer_rests_ && now < transfer_due_) return captured;
   transfer_news_.clear();
   const SessionId session = transfer_->options().session;
   const PeerId peer = transfer_->options().peer;
@@ -363,14 +404,13 @@ int SessionLane::Poll(Nanoseconds now) {
         break;
       }
       case TransferNews::Kind::kCopied:
-        Emit(PlaneEvent::Kind::kTransferCopied, session);
+        if (checkpoint_ != nullptr) checkpoint_->Copied(now);
         break;
       case TransferNews::Kind::kDiffering:
         Emit(PlaneEvent::Kind::kTransferDiffering, session).numbers = news.numbers;
         break;
       case TransferNews::Kind::kSent:
-        Emit(PlaneEvent::Kind::kTransferSent, session).numbers = {
-            news.numbers[0], port_->commit() == nullptr ? 0 : port_->commit()->captured()};
+        Emit(PlaneEvent::Kind::kTransferSent, session);
         break;
       case TransferNews::Kind::kProgress:
         Emit(PlaneEvent::Kind::kTransferProgress, session).numbers = news.numbers;
@@ -393,7 +433,7 @@ int SessionLane::Poll(Nanoseconds now) {
     }
   }
   TellArrival();
-  return done;
+  return done + captured;
 }
 
 // The state may be here before the log is.

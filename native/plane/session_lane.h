@@ -17,10 +17,12 @@
 #include "os/clock.h"
 #include "plane/plane_events.h"
 #include "plane/port/guest_port.h"
+#include "plane/repair/repairs.h"
 #include "plane/replication/replication.h"
 #include "plane/session_pace.h"
 #include "plane/step_queue.h"
 #include "plane/stream/stream.h"
+#include "plane/transfer/session_checkpoint.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/verify.h"
 
@@ -31,7 +33,7 @@ class SessionLane {
   // All arguments outlive the sessions.
   SessionLane(const PlaneOptions& options, Clock* clock, Fabric* fabric, Replication* replication,
               GuestPort* port, PlaneEvents* events, TransferBases* bases, StepQueue* backlog,
-              Stream* stream)
+              Stream* stream, Repairs* repairs)
       : self_(options.self),
         digest_threads_(options.digest_threads),
         reserve_inbox_(options.reserve_inbox),
@@ -44,6 +46,7 @@ class SessionLane {
         bases_(bases),
         backlog_(backlog),
         stream_(stream),
+        repairs_(repairs),
         aside_(std::make_unique<Aside>(options.digest_threads != 0)) {}
   ~SessionLane() { End(); }
   SessionLane(const SessionLane&) = delete;
@@ -67,16 +70,18 @@ class SessionLane {
   void Failed(SessionId session, const Status& why);
   void Round(SessionId session, uint32_t round, RoundPages pages, bool final, size_t from = 0);
   void Sync(SessionId session);
-  // `passive`, here and below: the target joins the checkpoint stream.
-  void Send(SessionId session, const std::string& path, bool passive = false);
+  // After kTransferHeld: takes the checkpoint, and begins the last round. Answered by
+  // kTransferCaptured.
+  void Capture(SessionId session, SessionCheckpoint::Order order);
+  // Then. `path`: the session's file, to which the control plane may have added.
+  void Send(SessionId session, const std::string& path);
   void Look(SessionId session);
   void Take(SessionId session, const std::string& path);
   void Release(SessionId session);
-  // Answered by kTransferSettled, whether or not there is such a session.
-  void Settle(SessionId session);
   void Rings(SessionId session);
   // Target: the guest that was here is none any more, and what has arrived takes its place.
   void Apply(SessionId session);
+  // `passive`: it joins the checkpoint stream.
   void Install(SessionId session, bool passive = false);
   void Close(SessionId session);
   void CloseAny();
@@ -112,6 +117,7 @@ class SessionLane {
 
   void Begin(TransferOptions options);
   size_t TakePending();
+  int PollCheckpoint();
   int PatientSteps();
   [[nodiscard]] bool Hurries(Nanoseconds now);
   void TellArrival();
@@ -140,11 +146,14 @@ class SessionLane {
   TransferBases* bases_;
   StepQueue* backlog_;  // a step that relies on the reported changes must wait for it
   Stream* stream_;
+  Repairs* repairs_;
 
   std::unique_ptr<TransferSession> transfer_;
   TransferSource* source_ = nullptr;  // transfer_, as what it is
   TransferTarget* target_ = nullptr;
   VerifySession* verify_ = nullptr;
+  std::unique_ptr<SessionCheckpoint> checkpoint_;  // from Capture until Send
+  bool captured_ = false;
   std::unique_ptr<TransferSession> leaving_;
   std::optional<TransferOptions>
       waiting_;  // a session that begins once that has left, and no backlog is left

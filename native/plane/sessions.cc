@@ -16,10 +16,14 @@ constexpr Nanoseconds kBacklogRest = 200 * kMicrosecond;
 
 Sessions::Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric,
                    Replication* replication, GuestPort* port, PlaneEvents* events, Stream* stream)
-    : stream_(stream), bases_(&stream->aside()) {
+    : clock_(clock),
+      stream_(stream),
+      bases_(&stream->aside()),
+      repairs_({stream, &bases_, &backlog_, [this] { CollectEpochs(); },
+                [this](PeerId peer, uint64_t epoch) { Rebase(peer, epoch); }}) {
   for (auto& lane : lanes_)
     lane = std::make_unique<SessionLane>(options, clock, fabric, replication, port, events, &bases_,
-                                         &backlog_, stream);
+                                         &backlog_, stream, &repairs_);
 }
 
 void Sessions::Open(TransferOptions options) {
@@ -41,6 +45,7 @@ SessionLane& Sessions::Of(SessionId session) {
 }
 
 void Sessions::Collected(SessionId session, const std::string& path) {
+  repairs_.SetCollecting(false, clock_->Now());
   if (guest_pages_ == 0) return;
   const auto log = std::make_shared<PageSetReader>();
   if (const Status s = log->Open(path, guest_pages_); !s.ok()) return LoseChanges(session, s);
@@ -60,6 +65,7 @@ void Sessions::Collected(SessionId session, const std::string& path) {
 void Sessions::LoseChanges(SessionId session, const Status& why) {
   bases_.ForgetAll();
   stream_->Forget();
+  repairs_.Forget();
   Of(session).Failed(session, why);
   for (auto& lane : lanes_) lane->MissedChanges(why);
 }
@@ -93,6 +99,7 @@ void Sessions::Forget(size_t peer) {
   backlog_.Clear();
   bases_.ForgetAll();
   stream_->Forget();
+  repairs_.Forget();
   // The guest may be another, or of another size.
   guest_pages_ = 0;
   for (auto& lane : lanes_) {
@@ -109,7 +116,7 @@ void Sessions::End() {
 int Sessions::Poll(Nanoseconds now) {
   if (stream_->unreported_is_large()) CollectEpochs();
   backlog_.Step();
-  int done = 0;
+  int done = repairs_.Poll(now);
   for (auto& lane : lanes_) done += lane->Poll(now);
   return done;
 }
@@ -124,6 +131,7 @@ bool Sessions::active() const {
 
 Nanoseconds Sessions::NextDeadline(Nanoseconds now) const {
   Nanoseconds next = now + (backlog_.empty() ? kSecond : kBacklogRest);
+  next = std::min(next, repairs_.NextDeadline(now));
   for (const auto& lane : lanes_) next = std::min(next, lane->NextDeadline(now));
   return next;
 }

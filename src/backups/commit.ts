@@ -7,7 +7,8 @@
  * one of these reasons:
  *
  *   1. This primary has not committed an in-sync set yet.
- *   2. A backup in the rule does not cover the frame yet (`ruleOf`).
+ *   2. A backup in the rule does not cover the frame yet (`ruleOf`). The rule may let the data plane
+ *      repair that backup.
  *   3. That backup lags (`whyLagging`), and no in-sync set without it is committed yet.
  *   4. No such set can be proposed, because too few other backups are in sync (`mayProposeSet`). A resync is
  *      then in progress.
@@ -17,27 +18,31 @@ import { hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { Relied } from '../ports/data-plane.js';
-import { incomingOf, isAwaited } from './backup.js';
+import { incomingOf, isAwaited, isMember } from './backup.js';
 import type { Backup, Member } from './backup.js';
 import { isSlow, lagOf } from './lag.js';
-import type { BackupsFacts, Rule } from './types.js';
+import type { BackupsFacts, PeerFacts, Rule } from './types.js';
 
 type Backups = ReadonlyMap<NodeId, Backup>;
 
-function reliedOn(peer: NodeId, backup: Backup): Relied[] {
+type Grants = readonly Pick<PeerFacts, 'node' | 'repairableSince'>[];
+
+function reliedOn(peer: NodeId, backup: Backup, grants: Grants): Relied[] {
   if (backup.state === 'out' || !isAwaited(backup)) return [];
   const { since, covered } =
     backup.state === 'joining' ? backup.incoming : (incomingOf(backup) ?? backup.loaded);
-  return [{ peer, since, covered }];
+  const executes = isMember(backup) && backup.incoming === null && backup.loaded.kind === 'active';
+  const repairable = executes && grants.some((one) => one.node === peer && one.repairableSince === since);
+  return [{ peer, since, covered, ...(repairable && { repairable }) }];
 }
 
 /**
  * Computes the output commit rule. `named` lists the backups in this primary's last committed in-sync set,
  * and in every set that it has proposed since; null: it has not committed a set yet.
  */
-export function ruleOf(backups: Backups, named: readonly NodeId[] | null): Rule {
+export function ruleOf(backups: Backups, named: readonly NodeId[] | null, grants: Grants = []): Rule {
   if (named === null) return { alone: false, relied: [] };
-  const relied = [...backups].flatMap(([peer, backup]) => reliedOn(peer, backup));
+  const relied = [...backups].flatMap(([peer, backup]) => reliedOn(peer, backup, grants));
   for (const peer of named)
     assert(
       relied.some((one) => one.peer === peer),
@@ -47,8 +52,11 @@ export function ruleOf(backups: Backups, named: readonly NodeId[] | null): Rule 
 }
 
 export function isSameRule(one: Rule, other: Rule): boolean {
-  const isInOther = ({ peer, since, covered }: Relied): boolean =>
-    other.relied.some((its) => its.peer === peer && its.since === since && its.covered === covered);
+  const isInOther = ({ peer, since, covered, repairable }: Relied): boolean =>
+    other.relied.some(
+      (its) =>
+        its.peer === peer && its.since === since && its.covered === covered && its.repairable === repairable,
+    );
   return (
     one.alone === other.alone && one.relied.length === other.relied.length && one.relied.every(isInOther)
   );

@@ -52,6 +52,7 @@ export class BackupsCore {
   private named: readonly NodeId[] | null = null;
   private rule: Rule | null = null;
   private ruleNumber = 0;
+  private peers: BackupsFacts['peers'] = [];
   private now: Milliseconds = 0;
   private effects: BackupsEffect[] = [];
 
@@ -92,7 +93,7 @@ export class BackupsCore {
 
   private publishRule(): void {
     if (this.view === null) return;
-    const rule = ruleOf(this.backups, this.named);
+    const rule = ruleOf(this.backups, this.named, this.peers);
     if (this.rule !== null && isSameRule(rule, this.rule)) return;
     this.rule = rule;
     this.effects.push({ type: 'rule', view: this.view, number: ++this.ruleNumber, ...rule });
@@ -137,6 +138,7 @@ export class BackupsCore {
   private tick(facts: BackupsFacts): void {
     const tickedAt = this.now;
     this.now = facts.now;
+    this.peers = facts.peers;
     this.noteReachable(tickedAt, facts);
     const serves = facts.leads && facts.progress.gate === 'open';
     if (!serves || facts.view !== this.view) this.begin(serves, facts);

@@ -36,7 +36,11 @@ import { buildParts } from './vm-parts.js';
 import type { EngineOptions } from './types.js';
 
 type VmEventType =
-  'check-due' | 'verdicts' | 'storage-error' | 'output-waits' | `${'guest' | 'transfer'}-${string}`;
+  | 'check-due'
+  | 'verdicts'
+  | 'storage-error'
+  | 'output-waits'
+  | `${'guest' | 'transfer' | 'repair'}-${string}`;
 
 export class ReplicatedVm {
   readonly admin: VmAdmin;
@@ -48,6 +52,7 @@ export class ReplicatedVm {
     | 'history'
     | 'mark'
     | 'runs'
+    | 'isRepaired'
     | 'has'
     | 'keepsMemory'
     | 'send'
@@ -66,7 +71,15 @@ export class ReplicatedVm {
   >;
   readonly sessions: Pick<
     SessionDriver,
-    'sessions' | 'sending' | 'receiving' | 'records' | 'find' | 'verify' | 'verifies' | 'verifications'
+    | 'sessions'
+    | 'sending'
+    | 'receiving'
+    | 'records'
+    | 'find'
+    | 'verify'
+    | 'verifies'
+    | 'verifications'
+    | 'repairs'
   >;
   readonly guard: Pick<Guard, 'observe' | 'probeFailed' | 'recovered' | 'repaired' | 'objection'>;
   private readonly parts: VmParts;
@@ -289,6 +302,10 @@ export class ReplicatedVm {
         return this.ports.log('warn', 'VM_LINK: a guest was refused');
       case 'guest-detached':
         return keeper.onDetached();
+      case 'repair-asked':
+      case 'repair-over':
+      case 'repair-failed':
+        return transfer.onRepairEvent(event);
       default:
         return transfer.onPlaneEvent(event);
     }

@@ -263,7 +263,6 @@ function replicationParts(
     protocolOf,
     primary,
     activity: ports.activity,
-    dropConnection: ports.dropConnection,
     wantsPassive: (peer) => backups.kinds.wantsPassive(peer),
     imagesHaveRoom: (peer) => [readiness.report, peers.report(peer)].every(hasImageRoom),
     captures: (capture) => backups.step({ type: 'captured', ...capture }),
@@ -277,7 +276,7 @@ function replicationParts(
     isFed: (peer) => hasMember(plane.progress().stream.fed, peer),
     capturedFor: () =>
       transfer.sessions
-        .filter(({ phase }) => phase === 'resuming' || phase === 'confirming')
+        .filter(({ phase }) => phase === 'pausing' || phase === 'confirming')
         .map(({ peer }) => peer),
     isSpared: (peer) =>
       transfer.isFailing(peer) ||

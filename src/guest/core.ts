@@ -73,11 +73,15 @@ export class GuestCore {
     const state = this.current;
     return {
       phase: state.phase,
-      conditions: [...this.conditions.keys()],
+      conditions: [...this.conditions.keys()].filter((one) => one !== 'passive' || !this.resumesSoon),
       bootOp: reportedBootOp(state),
       syncOp: 'syncOp' in state ? state.syncOp : 0,
       admittedBootOp: state.phase === 'running' && state.admitted ? state.bootOp : 0,
     };
+  }
+
+  get isRepaired(): boolean {
+    return this.current.phase === 'running' && this.current.isRepaired === true;
   }
 
   has(condition: GuestCondition): boolean {
@@ -131,6 +135,8 @@ export class GuestCore {
       case 'continued':
         if (state.phase === 'running') this.current = { ...state, syncOp: event.op };
         return;
+      case 'repair-begins':
+        return this.onRepairBegins();
       case 'activated':
         return this.onActivated(event.op);
       case 'end':
@@ -291,6 +297,24 @@ export class GuestCore {
     this.run({ bootOp, syncOp: op, since: now, basis: 'checkpoint' }, conditions);
   }
 
+  /**
+   * Other members see a guest in a repair as an active one that is a little late, unless something delays its
+   * activation or waits for it.
+   */
+  private get resumesSoon(): boolean {
+    return (
+      this.isRepaired && !this.has('disk-stalled') && !this.has('resume-failed') && !this.has('reserved')
+    );
+  }
+
+  private onRepairBegins(): void {
+    const state = this.current;
+    assert(state.phase === 'running' && !this.has('passive'), 'only an active guest is repaired');
+    assert(this.marked === null, 'no repair overwrites a guest that could be adopted');
+    const conditions = new Map(state.conditions).set('passive', Infinity);
+    this.current = { ...state, isRepaired: true, conditions };
+  }
+
   private onActivated(op: Op): void {
     const state = this.current;
     if (state.phase !== 'running') return;
@@ -298,6 +322,7 @@ export class GuestCore {
     this.current = {
       ...state,
       syncOp: op,
+      isRepaired: false,
       conditions: this.conditionsWhere((one) => one !== 'passive' && one !== 'disk-stalled'),
     };
   }

@@ -22,6 +22,8 @@ export interface Running {
   readonly basis: 'boot' | 'checkpoint' | 'operator' | 'served';
   /** Input is admitted: if this replica is the primary, it accepts frames from the network. */
   readonly admitted: boolean;
+  /** The guest is an active backup, and `passive` only until its repair is over. */
+  readonly isRepaired?: boolean;
   readonly conditions: Conditions;
 }
 

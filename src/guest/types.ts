@@ -55,6 +55,8 @@ export type GuestEvent =
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
   /** The passive guest holds a streamed checkpoint of a new primary, whose view began at `op`. */
   | { readonly type: 'continued'; readonly op: Op }
+  /** The running guest is paused, and becomes passive in its own state. */
+  | { readonly type: 'repair-begins' }
   /** The passive guest has become active, and runs from its checkpoint at `op`. */
   | { readonly type: 'activated'; readonly op: Op }
   // ---- from health monitoring and from operators

@@ -534,6 +534,8 @@ export const defaultBounds = {
   streamLateMs: 20,
   /** It returns when it has kept up for so long, or at once if it is needed. */
   streamReturnMs: 1_000,
+  /** An active backup is repaired if output has waited so long for its guest: before it counts as slow. */
+  repairLateMs: 250,
   /** One checkpoint carries at most one part in so many of the guest's memory, within these limits. */
   stagingParts: 16,
   stagingMinMiB: 16,
@@ -565,7 +567,7 @@ export const defaultBounds = {
   transferProgressWaitMs: 20_000,
   /** A round may take as long as all of the memory takes at this speed, beside that: a slow network is no end. */
   transferSlowestBytesPerMs: 20_000,
-  /** The longest that the source's guest stands still for one session. */
+  /** The longest time for which a session stops the input of the source's guest. */
   transferPauseMaxMs: 2_000,
   transferConfirmWaitMs: 20_000,
   transferBackOffMinMs: 500,
@@ -573,14 +575,12 @@ export const defaultBounds = {
   transferHealEveryMs: 3_000,
   /** 1 MiB: about what is digested, compared and moved in a millisecond. */
   transferSettledPages: 256,
-  /** A few replies, of a guest that changes few pages meanwhile. */
-  transferSettleMs: 3,
   /** What it costs to resync another backup instead, beyond its pages. */
   transferSwitchMs: 80,
   transferRoundsMax: 8,
   /** A command waits for a resync during so many rounds. A spare backup's initial sync may go on after them. */
   syncRoundsAwaited: 16,
-  /** As kCopiedPagesMost in native/plane/transfer/transfer.h. */
+  /** 64 MiB, which are copied in some 20 ms. */
   transferCopiedPages: 16_384,
   /** So much of the disks is compared between two checkpoints that output waits for. */
   transferSliceMiB: 256,

@@ -12,7 +12,7 @@ import type { LogBase, LogTail } from '../wire/view-table.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { Followers, StreamCommands, StreamEvent, StreamProgress } from './stream.js';
+import type { Followers, RepairEvent, StreamCommands, StreamEvent, StreamProgress } from './stream.js';
 
 export const entryKinds = {
   frame: 1,
@@ -39,6 +39,8 @@ export interface Relied {
   readonly since: Op;
   /** The number of the last output that it was given with another guest's state; null: as much as the next captured state covers. */
   readonly covered: number | null;
+  /** If its guest's output differs, the data plane repairs it. `heldDiffering` names it only once that has failed. */
+  readonly repairable?: boolean;
 }
 
 export interface DataPlane extends StreamCommands {
@@ -106,6 +108,8 @@ export interface DataPlane extends StreamCommands {
   transferAttach(session: SessionId, inbox: Uint8Array, ram: Uint8Array): void;
   /** Source, before the first round: as `diskChanges` of TransferOpen. */
   transferLimitDisks(session: SessionId, changes: readonly ExtentRun[]): void;
+  /** QEMU is about to be asked for its dirty log. `transferCollected` or `transferForget(null)` must follow. */
+  transferCollecting(): void;
   /** The file says which pages have changed since it was written last. */
   transferCollected(session: SessionId, file: string): void;
   /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. `from`: of `disks`, where the last such round has ended. */
@@ -113,10 +117,13 @@ export interface DataPlane extends StreamCommands {
   /** Source: proposes vm-sync; delivery stops behind it. Answered by `transfer-held`. */
   transferSync(session: SessionId): void;
   /**
-   * Source: sends flows, rings, and the state of devices in `file`. Answered by `transfer-sent` when all pages have left: the
-   * guest may write to them again. The state itself is a copy, and may still be leaving. `passive`: epochs follow it.
+   * Source, after `transfer-held`: takes the checkpoint, lets delivery continue, and begins the final round.
+   * Answered by `transfer-captured`. Until then, nothing may collect the dirty log. `passive`: epochs follow the
+   * checkpoint. `paused`: the guest takes no checkpoints, so it is paused, collected and saved already.
    */
-  transferSend(session: SessionId, file: string, passive: boolean): void;
+  transferCapture(session: SessionId, round: number, passive: boolean, paused: boolean): void;
+  /** Source: after the final round, sends flows, rings, and the state of devices in `file`. */
+  transferSend(session: SessionId, file: string): void;
   /** Verification: digests the memory of a guest that runs. Answered by `transfer-taken`. */
   transferLook(session: SessionId): void;
   /**
@@ -129,8 +136,6 @@ export interface DataPlane extends StreamCommands {
    * was found, or `transfer-verified` (source).
    */
   transferRelease(session: SessionId): void;
-  /** Answered by `transfer-settled` when all that was asked of the data plane before is done. */
-  transferSettle(session: SessionId): void;
   /**
    * Target: the guest here is none any more (`setGuest` has said so), and the pages that have arrived take the place of its
    * memory. Answered by `transfer-applied` when delivery stands behind the vm-sync, too.
@@ -226,6 +231,7 @@ export interface TransferOpen {
 
 export type PlaneEvent =
   | StreamEvent
+  | RepairEvent
   | {
       readonly type: 'promised';
       readonly view: View;
@@ -299,14 +305,13 @@ export type PlaneEvent =
       readonly next: number;
       readonly first: readonly number[];
     }
-  /** The last round continues from a copy of its pages, so `transferSend` need not wait for its end. */
-  | { readonly type: 'transfer-copied'; readonly session: SessionId }
   | { readonly type: 'transfer-held'; readonly session: SessionId; readonly op: Op }
-  | { readonly type: 'transfer-settled'; readonly session: SessionId }
+  | { readonly type: 'transfer-sent'; readonly session: SessionId }
   /** `covered`: the number of the last output that the state covers. */
   | {
-      readonly type: 'transfer-sent';
+      readonly type: 'transfer-captured';
       readonly session: SessionId;
+      readonly pauseMs: number;
       readonly bytes: number;
       readonly covered: number;
     }

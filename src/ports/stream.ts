@@ -25,7 +25,21 @@ export interface StreamCommands {
   streamHold(patient: boolean): void;
   /** Answered by `epoch-settled`, with a failure if the hold was broken. */
   streamRelease(): void;
+  /**
+   * After `repair-asked`: the guest is paused, and its dirty log is collected. Answered by `epoch-settled`. Unless
+   * that has a failure the guest is passive, and `repair-over` follows.
+   */
+  repairAccept(): void;
+  /** The other answer to `repair-asked`. */
+  repairRefuse(): void;
 }
+
+export type RepairEvent =
+  /** The primary wants to repair the guest that its resync at `since` has left here. */
+  | { readonly type: 'repair-asked'; readonly peer: NodeId; readonly since: Op }
+  /** The guest here gets no further checkpoint, and is to be activated. */
+  | { readonly type: 'repair-over' }
+  | { readonly type: 'repair-failed'; readonly peer: NodeId; readonly why: string };
 
 export interface EpochSettled {
   readonly type: 'epoch-settled';
@@ -46,6 +60,8 @@ export type StreamEvent =
       readonly branch: number;
       readonly epoch: number;
       readonly at: Milliseconds;
+      /** On the primary, as bits: the members that get this epoch. */
+      readonly fed: number;
     }
   /** The peer holds an epoch with the console input up to this number. */
   | { readonly type: 'epoch-covers'; readonly peer: NodeId; readonly input: number }
@@ -57,6 +73,8 @@ export type StreamEvent =
   | EpochSettled;
 
 export interface StreamProgress {
+  /** False for the built-in service, and for a QEMU from before passive backups. */
+  readonly takesCheckpoints: boolean;
   /** The guest here can be the source. */
   readonly supported: boolean;
   /** Members as bits. They get epochs. */

@@ -35,14 +35,6 @@ function fitsSparePause(last: Rounds, { pauseMaxMs }: TransferOptions): boolean 
   return last.pendingPages * last.slowestPageMs <= pauseMaxMs * sparePauseShare;
 }
 
-/**
- * Whether the final round would make clients wait for the link to a spare backup. The guest stays paused
- * while pages are sent if no pre-copy round has run, or if there are more pages than `copiedPages`.
- */
-export function delaysClients(last: Rounds, options: TransferOptions): boolean {
-  return last.rounds === 0 || (last.pendingPages > options.copiedPages && !fitsSparePause(last, options));
-}
-
 function shrinks({ roundPages, pendingPages }: Rounds): boolean {
   return pendingPages * 10 <= roundPages * 8;
 }
@@ -59,14 +51,14 @@ export function nextSpareRound(last: Rounds, options: TransferOptions): 0 | null
 
 /**
  * Like `nextSpareRound`, for an initial sync, which is never aborted. Behind a slow link its rounds may never
- * get short, so it also ends once they stop shrinking, if the final round can be sent from a copy.
+ * get short, so it also ends once they stop shrinking, if the final round is quick to copy.
  */
 export function nextInitialSpareRound(last: Rounds, options: TransferOptions): 0 | null {
   if (!shrinks(last) && 2 * last.pendingPages <= options.copiedPages) return null;
   return nextSpareRound(last, options);
 }
 
-/** Returns the throttle for another pre-copy round, or null to pause the guest for the final round. */
+/** Returns the throttle for another pre-copy round, or null to take the checkpoint for the final round. */
 export function nextRound(
   last: Rounds,
   { settledPages, roundsMax, pauseMaxMs }: TransferOptions,

@@ -18,7 +18,6 @@ export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'):
     backOffMaxMs: bounds.transferBackOffMaxMs,
     divergedResyncEveryMs: bounds.transferHealEveryMs,
     settledPages: bounds.transferSettledPages,
-    settleMs: bounds.transferSettleMs,
     switchMs: bounds.transferSwitchMs,
     failingMs: bounds.transferFailingMs,
     sliceMiB: bounds.transferSliceMiB,

@@ -1,10 +1,10 @@
 /**
- * The source side of a resync, in which the primary makes a member's guest equal to its own. Both guests
- * pause at a `vm-sync` log entry, which fixes the checkpoint's position in the log.
+ * The source side of a resync, in which the primary makes a member's guest equal to its own. Input stops at a
+ * `vm-sync` log entry, which fixes the checkpoint's position in the log. The guest pauses only as for an epoch.
  *
  *   opening -> offering -> copying (pre-copy rounds, while the guest runs) -> settling (few pages remain)
- *     -> syncing (`vm-sync` is proposed) -> pausing -> final (both guests are paused) -> sending
- *     -> resuming -> confirming (the target loads the checkpoint)
+ *     -> syncing (`vm-sync` is proposed) -> pausing (the checkpoint is taken)
+ *     -> confirming (the final round is sent from it, and the target loads it)
  */
 import { isSlow } from '../backups/lag.js';
 import { isBrief, isUrgent, reasonOf } from '../backups/session-queue.js';
@@ -14,21 +14,15 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
-import { delaysClients, nextInitialSpareRound, nextRound, nextSpareRound } from './convergence.js';
+import type { Op } from '../wire/viewstamp.js';
+import { nextInitialSpareRound, nextRound, nextSpareRound } from './convergence.js';
 import { sum } from './repair-slices.js';
 import type { RepairSlices } from './repair-slices.js';
 import { whyNoLongerSource, SourceSession } from './session.js';
 import type { SourceHost } from './session.js';
-import type {
-  Answer,
-  DiskDamage,
-  RoundProgress,
-  PauseParts,
-  ResyncSourceStep,
-  TransferRecord,
-} from './types.js';
+import type { Answer, DiskDamage, RoundProgress, ResyncSourceStep, TransferRecord } from './types.js';
 
-type Phase = 'copying' | 'settling' | 'syncing' | 'final' | 'sending' | 'resuming' | 'confirming';
+type Phase = 'copying' | 'settling' | 'syncing' | 'confirming';
 
 const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
 
@@ -66,6 +60,8 @@ export interface SourceStatus {
   readonly peer: NodeId;
   readonly phase: ResyncSource['phase'];
   readonly reason: TransferReason;
+  /** The op of its `vm-sync` log entry; 0: input has not reached that yet. */
+  readonly op: Op;
   readonly rounds: number;
   readonly pages: number;
   readonly sent: number;
@@ -96,8 +92,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   protected offer: MessageOf<'offer'> | null = null;
   /** When the target last reported that it is still preparing its guest; null: it never has. */
   private preparingAt: Milliseconds | null = null;
-  /** The earliest time to propose the `vm-sync` log entry, which pauses the guest for the final round. */
-  private proposeAt: Milliseconds = 0;
   /**
    * Since when this replica has not been a primary that the target follows; null: it is one. Only an initial
    * sync survives that, for up to `failingMs`.
@@ -130,12 +124,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   /** The number of pages in the current round, and the number that were dirtied since it began. */
   roundPages = 0;
   pendingPages = 0;
-  private parts: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, sendMs: 0, resumeMs: 0 };
-  /** When the current round, or the current step of the pause, began. */
+  /** When the current round began, or the target last made progress with the checkpoint. */
   private stepAt: Milliseconds = 0;
-  /** The final round no longer needs the guest to be paused: it is complete, or continues from a buffer. */
-  private finalTaken = false;
-  private saved = false;
   private figures = noFigures;
   private finalFigures = noFigures;
   private stateBytes = 0;
@@ -160,6 +150,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       peer: this.peer,
       phase: this.phase,
       reason: this.reason,
+      op: this.op,
       rounds: this.rounds,
       pages: this.figures.pages,
       sent: this.figures.sent,
@@ -237,9 +228,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   private propose(): void {
-    const { now, facts } = this.host;
-    if (this.phase !== 'settling' || this.notLeadingSince !== null || now < this.proposeAt || facts.suspected)
-      return;
+    if (this.phase !== 'settling' || this.notLeadingSince !== null || this.host.facts.suspected) return;
     this.phase = 'syncing';
     this.emit({ type: 'propose' });
   }
@@ -280,8 +269,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       case 'round-done':
         this.pendingPages = Math.max(this.pendingPages, answer.pending ?? 0);
         return this.onRoundDone(answer.figures);
-      case 'copied':
-        return this.onFinalTaken();
       case 'differing':
         this.damage = answer.damage;
         return;
@@ -290,35 +277,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
         this.memory = answer.memory ?? noProgress;
         return this.onProgress();
       case 'held':
-        if (this.phase !== 'syncing') return;
-        this.stepAt = this.heldAt = this.host.now;
-        // A throttled vCPU sleeps even while the guest is paused, and the final collection would wait for it.
-        this.setThrottle(0);
-        return this.pause(answer.op);
-      case 'paused':
-        if (this.phase !== 'pausing') return;
-        this.phase = 'final';
-        this.recordPausePart('stopMs');
-        this.emit({ type: 'collect' });
-        return;
-      case 'saved':
-        this.saved = true;
-        this.parts = { ...this.parts, saveMs: this.host.now - this.stepAt };
-        return this.sendState();
-      case 'sent':
-        if (this.phase !== 'sending') return;
-        this.phase = 'resuming';
-        this.recordPausePart('sendMs');
-        this.stateBytes = answer.bytes;
-        this.covered = answer.covered;
-        this.emit({ type: 'resume' });
-        return;
-      case 'resumed':
-        if (this.phase !== 'resuming') return;
-        this.phase = 'confirming';
-        this.recordPausePart('resumeMs');
-        this.resumed();
-        return this.awaitTarget();
+        return this.onHeld(answer.op);
+      case 'captured':
+        return this.onCaptured(answer);
       default:
         return;
     }
@@ -370,36 +331,20 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     // A spare backup's resync may be aborted if it does not converge. An initial sync may not, because it
     // would have to compare the entire guest again.
     const dispensable = spare && this.reason !== 'fill';
-    if (this.phase === 'final') {
-      if (spare && delaysClients(this, this.host.options)) return this.end(tooSlow);
-      this.recordPausePart('collectMs');
-      this.round(this.rounds === 0 ? 'since-base' : 'pending', true);
-      this.emit({ type: 'save' });
-      return;
-    }
     if (this.phase !== 'copying') return;
     this.stepAt = this.host.now;
     this.allowScan();
     if (this.reason === 'checked' && this.rounds > 0 && this.advanceDiskCheck()) return;
-    const { settledPages } = this.host.options;
-    // If few pages have changed since the last checkpoint, skip the pre-copy rounds, and send them all while
-    // both guests are paused.
-    const hurry = !spare && this.based && isBrief(this.reason);
-    const brief = hurry && this.host.setting.changedSince(this.peer) <= 2 * settledPages;
-    if (this.rounds === 0 && !brief) return this.round(this.based ? 'since-base' : 'resident', false);
+    // The target adds its own changes to the first round, so that is never the final one.
+    if (this.rounds === 0) return this.round(this.based ? 'since-base' : 'resident');
     const next = dispensable ? nextSpareRound : spare ? nextInitialSpareRound : nextRound;
     const throttle = next(this, this.host.options);
     if (throttle !== null) {
       if (dispensable && this.rounds >= 2 * this.host.options.roundsMax) return this.end(tooSlow);
       this.setThrottle(throttle);
-      return this.round('pending', false);
+      return this.round('pending');
     }
     this.phase = 'settling';
-    // Collecting the dirty pages has just stalled the guest. It gets `settleMs` to answer the requests that
-    // arrived meanwhile, so that no client waits for both that stall and the pause. A guest that dirties
-    // pages faster than they can be sent gets no such time, because it would only dirty more.
-    this.proposeAt =
-      this.host.now + (this.pendingPages <= settledPages && !brief ? this.host.options.settleMs : 0);
     this.propose();
   }
 
@@ -413,7 +358,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
    */
   private advanceDiskCheck(): boolean {
     const next = ([null, 'disks', 'pending', 'pending'] as const)[this.rounds];
-    if (next != null) this.round(next, false);
+    if (next != null) this.round(next);
     else if (this.damage.pages === 0) return false;
     else {
       this.host.differing.add(this.peer);
@@ -422,23 +367,47 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     return true;
   }
 
-  private round(pages: RoundPages, final: boolean): void {
+  private countRound(pages: RoundPages): void {
     this.rounds++;
     this.disks = this.memory = noProgress;
-    if (pages !== 'disks') {
-      this.roundPages = this.pendingPages;
-      this.begunPages += pages === 'since-base' ? this.host.setting.changedSince(this.peer) : this.roundPages;
-      this.pendingPages = 0;
-    }
+    if (pages === 'disks') return;
+    this.roundPages = this.pendingPages;
+    this.begunPages += pages === 'since-base' ? this.host.setting.changedSince(this.peer) : this.roundPages;
+    this.pendingPages = 0;
+  }
+
+  private round(pages: RoundPages): void {
+    this.countRound(pages);
     const from = pages === 'disks' ? (this.host.compareFrom.get(this.peer) ?? 0) : 0;
-    this.emit({ type: 'round', round: this.rounds, pages, final, from });
+    this.emit({ type: 'round', round: this.rounds, pages, final: false, from });
+  }
+
+  private onHeld(op: Op): void {
+    if (this.phase !== 'syncing') return;
+    this.phase = 'pausing';
+    this.op = op;
+    this.stepAt = this.heldAt = this.host.now;
+    this.allow('pauseMaxMs');
+    this.countRound('pending');
+    this.emit({ type: 'capture', op, round: this.rounds });
+  }
+
+  private onCaptured({ pauseMs, bytes, covered }: Extract<Answer, { type: 'captured' }>): void {
+    if (this.phase !== 'pausing') return;
+    this.phase = 'confirming';
+    this.pauseMs = pauseMs;
+    this.stateBytes = bytes;
+    this.covered = covered;
+    this.emit({ type: 'send-state' });
+    this.setThrottle(0);
+    this.awaitTarget();
   }
 
   private onRoundDone(figures: RoundFigures): void {
     this.figures = sum(this.figures, figures);
     if (this.op !== 0) {
       this.finalFigures = figures;
-      return this.phase === 'confirming' ? this.awaitTarget() : this.onFinalTaken();
+      return this.awaitTarget();
     }
     if (this.phase !== 'copying') return;
     this.roundPages = figures.pages;
@@ -452,13 +421,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.emit({ type: 'collect' });
   }
 
-  private onFinalTaken(): void {
-    if (this.phase !== 'final' || this.finalTaken) return;
-    this.finalTaken = true;
-    this.parts = { ...this.parts, roundMs: this.host.now - this.stepAt };
-    this.sendState();
-  }
-
   /** Sets the deadline for the target to apply what it has received, and to fsync its disks. */
   private awaitTarget(): void {
     this.stepAt = this.host.now;
@@ -466,22 +428,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.deadline += this.host.options.confirmWaitMs;
   }
 
-  private sendState(): void {
-    if (this.phase !== 'final' || !this.saved || !this.finalTaken) return;
-    this.phase = 'sending';
-    this.stepAt = this.host.now;
-    this.emit({ type: 'send-state', op: this.op });
-  }
-
   private setThrottle(percent: number): void {
     if (percent === this.throttle) return;
     this.throttle = percent;
     this.emit({ type: 'throttle', percent: Math.max(0, ...this.host.resyncs.map((one) => one.throttle)) });
-  }
-
-  private recordPausePart(step: keyof PauseParts): void {
-    this.parts = { ...this.parts, [step]: this.host.now - this.stepAt };
-    this.stepAt = this.host.now;
   }
 
   /**
@@ -532,7 +482,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
 
   private recordOf(why: string | null): TransferRecord {
     const { cause, reason, based, rounds, stateBytes, damage, covered, figures, finalFigures } = this;
-    const last = { finalPages: finalFigures.pages, finalSent: finalFigures.sent, pauseParts: this.parts };
+    const last = { finalPages: finalFigures.pages, finalSent: finalFigures.sent };
     const outcome = this.outcome(why);
     return { ...figures, ...outcome, ...last, cause, reason, based, rounds, stateBytes, damage, covered };
   }

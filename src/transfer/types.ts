@@ -31,28 +31,19 @@ export interface TransferOptions extends QueueOptions {
    * memory at this rate.
    */
   readonly slowestBytesPerMs: number;
-  /** The longest pause of the source's guest. A session that needs more is aborted. */
+  /** The longest time for which the source's guest gets no input. A session that needs more is aborted. */
   readonly pauseMaxMs: Milliseconds;
   /** The time allowed between sending the last byte and the target's report that its guest is running. */
   readonly confirmWaitMs: Milliseconds;
   /** The pre-copy rounds end when at most this many dirty pages remain. */
   readonly settledPages: number;
-  /**
-   * The minimum time for which the guest runs between the last collection of dirty pages and the `vm-sync`
-   * log entry that pauses it. That entry is proposed at the first tick after that time. There is no such wait
-   * if more than `settledPages` pages remain.
-   */
-  readonly settleMs: Milliseconds;
   /** The time that a round spends on network round trips, however few pages it has. The default is 0. */
   readonly roundLatencyMs?: Milliseconds;
   /** The fixed cost of resyncing another backup instead, on top of the time for its pages. */
   readonly switchMs: Milliseconds;
   /** After this many pre-copy rounds, the guest is throttled unless the final round would be short enough. */
   readonly roundsMax: number;
-  /**
-   * If the final round has at most this many pages, they are copied to a buffer and sent from there, so that
-   * the guest can resume earlier.
-   */
+  /** So many pages can be copied for the final round without a delay that clients notice. */
   readonly copiedPages: number;
   /** How much of the disks one resync compares, when `falcon sync --whole` is split over several. */
   readonly sliceMiB: number;
@@ -127,33 +118,19 @@ export interface TransferRecord extends Outcome, RoundFigures {
   /** Source and target shared an earlier checkpoint, so only the changes since then were examined. */
   readonly based: boolean;
   readonly rounds: number;
-  /** The pages that the final round examined, with both guests paused, and how many of them it sent. */
+  /** The pages that the final round examined, and how many of them it sent. */
   readonly finalPages: number;
   readonly finalSent: number;
   readonly stateBytes: number;
   readonly damage: DiskDamage;
   /** If output waits for checkpoints: the number of the last output frame that this checkpoint covers. */
   readonly covered: number;
-  readonly pauseParts: PauseParts;
 }
 
 /** The progress of a round: it has processed `passed` of `all` pages. */
 export interface RoundProgress {
   readonly passed: number;
   readonly all: number;
-}
-
-/**
- * A breakdown of the guest's pause in a resync. The final round and the saving of device state run
- * concurrently, and `sendMs` starts when both are done.
- */
-export interface PauseParts {
-  readonly stopMs: Milliseconds;
-  readonly collectMs: Milliseconds;
-  readonly roundMs: Milliseconds;
-  readonly saveMs: Milliseconds;
-  readonly sendMs: Milliseconds;
-  readonly resumeMs: Milliseconds;
 }
 
 export interface SourceSetting {
@@ -225,7 +202,7 @@ export interface TargetFacts {
 
 /** An event that the driver reports to one session, usually the result of a step. */
 export type Answer =
-  | { readonly type: 'paused' | 'saved' | 'resumed' | 'taken' | 'applied' | 'loaded' }
+  | { readonly type: 'paused' | 'saved' | 'resumed' | 'sent' | 'taken' | 'applied' | 'loaded' }
   /**
    * What the target shares with the source: a checkpoint (`based`), the newest common disk generation, and
    * the newest common epoch of the checkpoint stream.
@@ -246,13 +223,17 @@ export type Answer =
   | { readonly type: 'collected'; readonly pages: number }
   /** `pending`: dirty pages that other sessions have collected meanwhile. */
   | { readonly type: 'round-done'; readonly figures: RoundFigures; readonly pending?: number }
-  /** The final round's pages were copied to a buffer, so the round no longer needs the guest to be paused. */
-  | { readonly type: 'copied' }
   | { readonly type: 'differing'; readonly damage: DiskDamage }
   | ({ readonly type: 'progress'; readonly memory?: RoundProgress } & RoundProgress)
   /** The delivery of input has stopped after the `vm-sync` log entry at `op`. */
   | { readonly type: 'held'; readonly op: Op }
-  | { readonly type: 'sent'; readonly bytes: number; readonly covered: number }
+  /** The checkpoint is taken, and the final round has begun. `bytes`: the state of devices and connections. */
+  | {
+      readonly type: 'captured';
+      readonly pauseMs: Milliseconds;
+      readonly bytes: number;
+      readonly covered: number;
+    }
   /** The target has received the entire checkpoint, and the `vm-sync` log entry for it is committed. */
   | { readonly type: 'arrived'; readonly op: Op }
   /** The guest that the target has kept has missed too much input to continue. */
@@ -296,8 +277,8 @@ export type CommonStep =
   /** Data plane: compare only the disk extents that have changed since this generation. */
   | { readonly type: 'limit-disks'; readonly generation: number }
   /**
-   * Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: both guests are
-   * paused. `from`: the disk and page at which a round over `disks` starts.
+   * Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: no guest
+   * runs. `from`: the disk and page at which a round over `disks` starts.
    */
   | {
       readonly type: 'round';
@@ -330,15 +311,17 @@ export type GuestStep = { readonly type: 'collect' | 'pause' | 'save' | 'resume'
 export type ResyncSourceStep =
   /** `holdsInput`: hold back input before the paused target would miss too much of it to keep its guest. */
   | (OpenStep & { readonly lane: number; readonly holdsInput: boolean; readonly urgent: boolean })
-  | GuestStep
+  | { readonly type: 'collect' }
   /** Data plane: use this epoch of the checkpoint stream as the checkpoint that both sides share. */
   | { readonly type: 'rebase'; readonly epoch: number }
   /** Data plane: also compare this slice of the disks, whether or not it has changed. */
   | { readonly type: 'add-slice'; readonly slice: number }
   /** Guest: make its vCPUs sleep for `percent` of the time. */
   | { readonly type: 'throttle'; readonly percent: number }
-  /** Data plane: send the state of devices, TCP connections and NIC rings. Answered by `sent`. */
-  | { readonly type: 'send-state'; readonly op: Op }
+  /** Data plane: take the checkpoint, and send the final round from it. Answered by `captured`. */
+  | { readonly type: 'capture'; readonly op: Op; readonly round: number }
+  /** Data plane: after that round, send the state of devices, TCP connections and NIC rings. */
+  | { readonly type: 'send-state' }
   | { readonly type: 'record'; readonly record: TransferRecord };
 
 export type ResyncTargetStep =

@@ -63,6 +63,9 @@ export const diskBatchProtocol = 13;
 /** From this protocol on, a replica holds 2 MiB of a connection's input for its guest, not 512 KiB. */
 export const wideWindowProtocol = 13;
 
+/** From this protocol on, an active backup can be repaired without a session. */
+export const repairProtocol = 14;
+
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',

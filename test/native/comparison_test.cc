@@ -113,6 +113,29 @@ TEST(frames_that_a_copy_has_count_no_more) {
   CHECK(comparison.HasSaid(1, kSince + 1, behind));
 }
 
+TEST(a_guest_that_a_repair_replaces_covers_nothing) {
+  Comparison comparison(3, 16);
+  comparison.Theirs(1, kSince, At(100));
+  comparison.Replace(1, kSince);
+  comparison.Theirs(1, kSince, At(200));
+  for (const uint64_t place : {100U, 200U}) comparison.Own(At(place), kSlot);
+  CHECK(!comparison.HasSaid(1, kSince, Place(100)));
+  comparison.Repaired(1, kSince, 0);
+  CHECK(!comparison.HasSaid(1, kSince, Place(100)));
+  comparison.Theirs(1, kSince, At(200));
+  CHECK(comparison.HasSaid(1, kSince, Place(200)));
+}
+
+TEST(a_guest_whose_repair_has_failed_differs) {
+  Comparison comparison(3, 16);
+  comparison.Replace(1, kSince);
+  comparison.NotRepaired(1, kSince);
+  comparison.Repaired(1, kSince, 0);
+  comparison.Own(At(100), kSlot);
+  comparison.Theirs(1, kSince, At(100));
+  CHECK((comparison.Differs(1, kSince) && !comparison.HasSaid(1, kSince, Place(100))));
+}
+
 TEST(what_differs_again_is_expected_to) {
   falcon::Habits habits;
   falcon::Nanoseconds now = falcon::kSecond;
@@ -128,6 +151,21 @@ TEST(what_differs_again_is_expected_to) {
   habits.Differed(kind, now += 60 * falcon::kSecond);
   CHECK(!habits.WillDiffer(kind, now));
   CHECK(falcon::Habits::KindOf(1, 10, 80) == falcon::Habits::KindOf(2, 20, 80));
+}
+
+TEST(differences_on_many_connections_to_a_port_are_expected_on_all) {
+  falcon::Habits habits;
+  const auto kind = [](uint64_t flow, uint16_t port) {
+    return falcon::Habits::KindOf(flow, 100'000, port);
+  };
+  falcon::Nanoseconds now = falcon::kSecond;
+  CHECK(!habits.Differed(kind(1, 80), now));
+  CHECK(habits.Differed(kind(2, 80), now += 100 * falcon::kMillisecond));
+  CHECK(habits.WillDiffer(kind(3, 80), now));
+  CHECK(!habits.WillDiffer(kind(4, 22), now));
+  habits.Expire(now += 500 * falcon::kMillisecond);
+  CHECK(!habits.WillDiffer(kind(3, 80), now));
+  CHECK(habits.Differed(kind(5, 80), now += 100 * falcon::kMillisecond));
 }
 
 TEST(marks_that_wait_at_the_same_time_do_not_evict_each_other) {

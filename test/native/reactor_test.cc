@@ -239,8 +239,8 @@ TEST(a_reactor_ends_whatever_its_session_does) {
       for (auto& reactor : reactors)
         reactor->Post([](DataPlane& plane) { plane.sessions().Of(9).Close(9); });
       for (auto& reactor : reactors)
-        reactor->Post([](DataPlane& plane) { plane.sessions().Of(9).Settle(9); });
-      for (auto& reactor : reactors) (void)EventOf(*reactor, PlaneEvent::Kind::kTransferSettled);
+        reactor->Post([](DataPlane& plane) { plane.stream().Settle(false); });
+      for (auto& reactor : reactors) (void)EventOf(*reactor, PlaneEvent::Kind::kEpochSettled);
     }
     reactors.clear();
     // Its inboxes have gone with it.

@@ -209,7 +209,7 @@ TEST(changes_since_an_old_epoch_are_found_in_bounded_steps) {
 }
 
 TEST(the_digests_of_a_large_round_get_their_memory_on_another_thread) {
-  constexpr size_t kPages = 2 * kCopiedPagesMost;
+  constexpr size_t kPages = 2 * kLargeRoundPages;
   Resync resync(kPages);
   resync.Open();
   SessionLane& source = resync.sessions(0).Of(kSession);

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -99,6 +100,17 @@ TEST(a_malformed_state_has_no_variables) {
     CHECK(falcon::VariablesOf(std::span(whole).first(bytes), kVariablePages).empty());
 }
 
+TEST(a_state_is_sent_without_its_zero_pages) {
+  const Bytes written = StateWith({"nic"}, 1, 7);
+  CHECK(falcon::WithoutZeroPages(written) == written);
+  const Bytes zeroed = StateWith({"nic"}, 1, 0);
+  const Bytes shorter = falcon::WithoutZeroPages(zeroed);
+  CHECK(shorter.size() == zeroed.size() - sizeof(uint32_t) - kPageBytes);
+  CHECK(falcon::VariablesOf(shorter, kVariablePages).size() == kVariablePages);
+  for (size_t bytes = 0; bytes < zeroed.size(); ++bytes)
+    CHECK(falcon::WithoutZeroPages(std::span(zeroed).first(bytes)).size() == bytes);
+}
+
 TEST(held_memory_stays_at_its_epoch_and_then_catches_up) {
   char directory[] = "/dev/shm/falcon-ram-XXXXXX";
   REQUIRE(mkdtemp(directory) != nullptr);
@@ -109,7 +121,7 @@ TEST(held_memory_stays_at_its_epoch_and_then_catches_up) {
   rmdir(directory);
   REQUIRE(file.ok());
   const std::span<const std::byte> ram = file.ram();
-  falcon::StandbyMemory memory(std::move(file));
+  falcon::StandbyMemory memory(std::make_shared<falcon::GuestMemory>(std::move(file)));
   const auto write = [&](uint64_t page, uint64_t mask, int value) {
     const Bytes blocks(kPageBytes, static_cast<std::byte>(value));
     const falcon::PageChange change{page, mask, blocks.data()};

@@ -276,8 +276,6 @@ TEST(both_sides_are_patient_while_the_guest_runs) {
   }
 }
 
-// The source's guest goes on when the state is told to be sent, and writes to its pages. What was
-// posted of them before must have left by then.
 TEST(the_state_is_sent_only_when_all_pages_have_left) {
   Session session;
   for (size_t page = 0; page < kPages; ++page) Session::Write(session.source_ram, page, 1);
@@ -301,7 +299,7 @@ TEST(the_state_is_sent_only_when_all_pages_have_left) {
   CHECK(right == kPages);
 }
 
-TEST(the_guest_goes_on_before_the_last_round_crosses_the_link) {
+TEST(the_last_round_has_the_checkpoint_however_the_guest_writes_around_it) {
   Session session;
   session.AddDisks();
   Session::Write(session.source_ram, 3, 1);
@@ -310,23 +308,43 @@ TEST(the_guest_goes_on_before_the_last_round_crosses_the_link) {
   REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
   const auto write = [&](int what) {
     for (const size_t page : {3, 4}) Session::Write(session.source_ram, page, what);
-    for (const size_t page : {8, 1500}) Session::Write(session.source_disk, page, what);
+    for (const size_t page : {8, 9, 1500}) Session::Write(session.source_disk, page, what);
   };
   write(2);
-  const std::vector<std::byte> paused = Copy(session.source_ram);
-  session.source->Changed(Changed({3, 4}, {8, 1500}));
-  session.source->Round(2, falcon::RoundPages::kPending, true, &session.bases);
-  const auto never = [] { return false; };
-  REQUIRE(session.Drive(TransferNews::Kind::kCopied, never));
-  REQUIRE(session.source->Send(5, 2, session.Path("state"), {}).ok());
-  REQUIRE(session.Drive(TransferNews::Kind::kSent, never));
+  session.source->Changed(Changed({3, 4}, {8, 9, 1500}));
+  REQUIRE(session.source->CopyPending(5).ok());
+  REQUIRE(session.Drive(TransferNews::Kind::kCopied, [] { return false; }));
 
+  // Between the copy and the checkpoint: a copied page, a new one, and a discard.
+  for (const size_t page : {4, 5}) {
+    Session::Write(session.source_ram, page, 3);
+    session.source->Replace(page, &session.source_ram.ram()[page * falcon::kPageBytes]);
+  }
+  session.source->Replace(kPages + 8, &session.source_ram.ram()[4 * falcon::kPageBytes]);
+  session.source->Zero({kPages + 9, 1});
+  session.source->Changed(Changed({4, 5}, {8, 9}));
+  const std::vector<std::byte> checkpoint = Copy(session.source_ram);
   write(9);
-  REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
-  REQUIRE(session.TakeOver([] {}));
-  CHECK(Copy(session.target_ram) == paused);
-  CHECK(session.TargetDiskHas(8) == 2);
+
+  session.source->Round(2, falcon::RoundPages::kPending, true, &session.bases);
+  REQUIRE(session.Finish([] {}));
+  CHECK(Copy(session.target_ram) == checkpoint);
+  CHECK(session.TargetDiskHas(8) == 3);
+  CHECK(session.TargetDiskHas(9) == 0);
   CHECK(session.TargetDiskHas(1500) == 2);
+}
+
+TEST(a_last_round_that_is_too_large_to_copy_fails) {
+  for (const size_t most : {1, 2}) {
+    Session session;
+    session.AddDisks();
+    session.Open();
+    session.source->Round(1, falcon::RoundPages::kResident, false, &session.bases);
+    REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
+    session.source->Changed(Changed({3, 4}, {8}));
+    CHECK(!(session.source->CopyPending(most).ok() &&
+            session.Drive(TransferNews::Kind::kCopied, kAlways)));
+  }
 }
 
 TEST(digests_come_in_pieces_of_any_size) {

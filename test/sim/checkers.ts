@@ -6,7 +6,7 @@ import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import type { VerifyRecord } from '../../src/transfer/types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
-import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
+import { bootOpOf, guestWasEnded, isPassive, isRepaired, syncOpOf } from './engine.js';
 import { checkParts } from './engine-invariants.js';
 import { Histories } from './histories.js';
 import { NewestGuest } from './newest-guest.js';
@@ -40,11 +40,6 @@ function differingPages(a: Uint8Array, b: Uint8Array): number[] {
       pages.push(at / pageBytes);
   }
   return pages;
-}
-
-function pagesDiffering(a: Uint8Array, b: Uint8Array): string {
-  const pages = differingPages(a, b);
-  return `${pages.length} of ${a.length / pageBytes} pages: ${pages.slice(0, 8).join(', ')}`;
 }
 
 export class Checkers {
@@ -192,7 +187,12 @@ export class Checkers {
   private wholeCopies(node: SimNode): void {
     const op = syncOpOf(node);
     if (op === 0) this.passive.forget(node);
-    if (this.passive.has(node) && !isPassive(node)) {
+    this.followRepair(node);
+    if (
+      this.passive.has(node) &&
+      !isPassive(node) &&
+      (op === this.syncOf[node.id] || !this.passive.isRepaired(node))
+    ) {
       this.passive.activated(node);
       this.syncOf[node.id] = op;
     }
@@ -200,27 +200,24 @@ export class Checkers {
     this.syncOf[node.id] = op;
     if (op !== 0 && this.world.sim.entries(node.id, op, op + 1)[0]?.kind === entryKinds.inSync)
       return this.adopted(node);
-    const source = this.world.captures.get(op);
-    if (op !== 0 && source === undefined && this.passive.has(node)) return this.passive.continued(node, op);
-    this.outputRule?.copied(node, source?.frames ?? null);
+    const stamp = this.world.sim.sessionStamp(op);
+    if (op !== 0 && stamp === null && this.passive.has(node)) return this.passive.continued(node, op);
+    this.outputRule?.copied(node, stamp === null ? null : this.world.sim.checkpointState(stamp)!.frames);
     if (op === 0) return;
-    assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
+    assert(stamp !== null, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
     this.copies++;
-    // A primary that the stream has stalled is behind its active backups. The frames that it lacks come with its state.
-    if (this.world.sim.checkpointCounts().stalls > 0 || !this.histories.followsLog(bootOpOf(node)))
-      this.histories.forget(node);
-    if (isPassive(node)) return this.passive.joined(node, source);
-    const who = `the copy on ${node.id} of the guest of ${source.node} as of op ${op}`;
-    const { frames, digest } = this.world.sim.service(node.id);
-    assert(
-      frames === source.frames && digest === source.digest,
-      `${who} has taken ${frames} frames, not ${source.frames}, or others`,
-    );
-    const copy = node.guest?.image() ?? null;
-    assert(copy !== null, `${who} has no memory`);
-    if (Buffer.compare(copy.bytes, source.image.bytes) !== 0)
-      assert(false, `${who} differs in ${pagesDiffering(copy.bytes, source.image.bytes)}`);
-    assert(copy.disk.equals(source.image.disk), `${who} has a different disk`);
+    // The primary's guest may be behind its backups. The frames that it lacks come with its state.
+    this.histories.forget(node);
+    if (isPassive(node)) this.passive.joined(node, stamp);
+    else this.passive.loaded(node, stamp);
+  }
+
+  /** A repair may take a guest back, but never behind what clients know. */
+  private followRepair(node: SimNode): void {
+    if (!isRepaired(node)) return;
+    if (!this.passive.has(node)) this.passive.repairBegins(node);
+    this.histories.forget(node);
+    this.outputRule?.repaired(node);
   }
 
   /** It is no copy, and skips the frames that the log got without it. It must have all that clients know. */

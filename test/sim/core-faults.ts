@@ -111,7 +111,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: 'this.stamps.runsAfter(generation)',
     wrong: '[]',
     episode: { operation: 'restart', deaths: 'none' },
-    finds: /has a different disk/,
+    finds: /differs from checkpoint \d+ in disk/,
   },
   {
     name: 'the common generation is the newer of the two',
@@ -119,7 +119,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: 'Math.min(last, other[2])',
     wrong: 'Math.max(last, other[2])',
     episode: { operation: 'restart', deaths: 'none' },
-    finds: /has a different disk/,
+    finds: /differs from checkpoint \d+ in disk/,
   },
   {
     name: "a target does not adopt its source's lineage",

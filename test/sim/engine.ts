@@ -280,6 +280,11 @@ export function isPassive(node: SimNode): boolean {
   return node.engine?.vm.guest.has('passive') === true;
 }
 
+/** Whether the guest is passive only for a repair. */
+export function isRepaired(node: SimNode): boolean {
+  return node.engine?.vm.guest.isRepaired === true;
+}
+
 export function guestIsBusy(node: SimNode): boolean {
   return engineOf(node).vm.queue.busy;
 }

@@ -131,7 +131,11 @@ export interface NativeSimulation {
   guestState(node: number): SimGuestState;
   /** During the pause of the checkpoint with that stamp; null: there was none. */
   checkpointState(stamp: number): SimGuestState | null;
+  /** The stamp of the checkpoint that was taken behind the vm-sync at `op`; null: there is none. */
+  sessionStamp(op: number): number | null;
   checkpointCounts(): CheckpointCounts;
+  /** As RepairSource::Step and RepairTarget::Step number them. */
+  repairSteps(primary: number, backup: number): { source: number; target: number };
   /** The backup's acknowledgement in the primary's memory. `consumed`: bytes of its ring. */
   lastAck(primary: number, backup: number): { consumed: number; epoch: number };
   /** Dirties so many pages of memory at once, even in a guest that is stalled. */

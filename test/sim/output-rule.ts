@@ -37,6 +37,11 @@ export class OutputRule {
     this.copiedAt[node.id] = frames;
   }
 
+  /** The member's guest has only what its memory shows now. */
+  repaired({ id, seen }: SimNode): void {
+    if (this.copiedAt[id] !== null) this.copiedAt[id] = seen.frames;
+  }
+
   /** An operator's word: what nobody who is left knows is lost. */
   givenUp(): void {
     this.known.clear();

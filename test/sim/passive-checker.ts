@@ -1,38 +1,59 @@
 /**
- * Judges passive backups from outside. A guest stamps its memory at each checkpoint, and the simulator records checksums of
- * its whole state then. A backup must have exactly the state that its stamp names, or still that of its session.
+ * Judges backups that receive checkpoints, from outside. A guest stamps its memory at each checkpoint, and the simulator
+ * records checksums of its whole state then. A backup must have exactly the state that its stamp names. One whose repair has
+ * brought no checkpoint must have its own.
  */
 import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import { crc32c } from '../../src/wire/crc32c.js';
-import { sameImage } from './guest.js';
 import type { SimGuestState } from './native-simulation.js';
-import type { Capture, SimNode, World } from './world.js';
+import type { SimNode, World } from './world.js';
 
-/** In test/sim/native/sim_guest.cc. */
-const stampOffset = 16;
+type Part = keyof SimGuestState;
+const allParts: readonly Part[] = ['memory', 'disk', 'devices', 'frames', 'digest'];
 
 export class PassiveChecker {
   activations = 0;
+  /** Activations after a repair that has replaced the guest. */
+  repairs = 0;
   private readonly world: World;
-  private readonly joinedWith = new Map<SimNode, Capture>();
+  /** For a guest in a repair, the state in which that began. */
+  private readonly passive = new Map<SimNode, { stamp: number; state: SimGuestState } | null>();
 
   constructor(world: World) {
     this.world = world;
   }
 
   has(node: SimNode): boolean {
-    return this.joinedWith.has(node);
+    return this.passive.has(node);
+  }
+
+  isRepaired(node: SimNode): boolean {
+    return this.passive.get(node) != null;
   }
 
   forget(node: SimNode): void {
-    this.joinedWith.delete(node);
+    this.passive.delete(node);
   }
 
   /** Epochs may have reached its memory already. Its disk follows in batches. */
-  joined(node: SimNode, session: Capture): void {
-    this.joinedWith.set(node, session);
-    this.compare(node, ['memory']);
+  joined(node: SimNode, stamp: number): void {
+    this.passive.set(node, null);
+    assert(
+      node.seen.stamp >= stamp,
+      `a torn checkpoint: passive backup ${node.id} is older than its session`,
+    );
+    this.compare(node, node.seen.stamp, ['memory']);
+  }
+
+  /** A session has left it active. Before the guest takes its first step. */
+  loaded(node: SimNode, stamp: number): void {
+    this.forget(node);
+    this.compare(node, stamp, allParts);
+  }
+
+  repairBegins(node: SimNode): void {
+    this.passive.set(node, { stamp: node.seen.stamp, state: this.stateOf(node) });
   }
 
   /** It follows a new primary's stream from the view-start `op`, without a session. */
@@ -40,32 +61,34 @@ export class PassiveChecker {
     const [entry] = this.world.sim.entries(node.id, op, op + 1);
     const isViewStart = entry === undefined || entry.kind === entryKinds.viewStart;
     assert(isViewStart, `passive backup ${node.id} continues from op ${op}, which starts no view`);
-    this.compare(node, ['memory']);
+    this.compare(node, node.seen.stamp, ['memory']);
   }
 
   /** Before the guest takes its first step. */
   activated(node: SimNode): void {
-    this.compare(node, ['memory', 'disk', 'devices', 'frames', 'digest']);
+    const own = this.passive.get(node) ?? null;
     this.forget(node);
-    this.activations++;
+    if (own?.stamp === node.seen.stamp)
+      return this.require(node, own.state, 'its own state', ['memory', 'disk']);
+    this.compare(node, node.seen.stamp, allParts);
+    if (own === null) this.activations++;
+    else this.repairs++;
   }
 
-  private compare(node: SimNode, parts: readonly (keyof SimGuestState)[]): void {
-    const { id, guest, seen } = node;
-    const { sim } = this.world;
-    const session = this.joinedWith.get(node)!;
-    const { buffer, byteOffset } = session.image.bytes;
-    if (seen.stamp === new DataView(buffer, byteOffset).getUint32(stampOffset, true)) {
-      const same = sameImage(guest!.image()!, session.image) && seen.digest === session.digest;
-      assert(same, `a torn checkpoint: passive backup ${id} has had no epoch, and differs from its session`);
-      return;
-    }
-    const wanted = sim.checkpointState(seen.stamp);
-    const found = { ...sim.guestState(id), devices: crc32c(guest!.devices) };
+  private stateOf({ id, guest }: SimNode): SimGuestState {
+    return { ...this.world.sim.guestState(id), devices: crc32c(guest!.devices) };
+  }
+
+  private compare(node: SimNode, stamp: number, parts: readonly Part[]): void {
+    this.require(node, this.world.sim.checkpointState(stamp), `checkpoint ${stamp}`, parts);
+  }
+
+  private require(node: SimNode, wanted: SimGuestState | null, name: string, parts: readonly Part[]): void {
+    const found = this.stateOf(node);
     const differing = parts.filter((part) => found[part] !== wanted?.[part]);
     assert(
       differing.length === 0,
-      `a torn checkpoint: passive backup ${id} differs from checkpoint ${seen.stamp} in ${differing.join(', ')}`,
+      `a torn checkpoint: backup ${node.id} differs from ${name} in ${differing.join(', ')}`,
     );
   }
 }

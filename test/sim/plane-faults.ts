@@ -4,7 +4,9 @@ import { exchange } from './exchange.js';
 import type { NativeSimulation } from './native-simulation.js';
 
 /** Simulations that are made before the returned function is called have the fault. */
-export function plantInPlane(fault: 'trustsInput' | 'dropsCutInput' | 'ignoresFlushes'): () => void {
+export function plantInPlane(
+  fault: 'trustsInput' | 'dropsCutInput' | 'ignoresFlushes' | 'ignoresBackupsPages',
+): () => void {
   return exchange(
     loadTestAddon(),
     'Simulation',

@@ -4,6 +4,7 @@
  * Lossless failover: if the primary reports that it tolerates n failures, any n hosts may die, and no write or connection is lost.
  * No rollback: the VM never goes back to an older state without an operator's word.
  */
+import { hasStream } from '../../src/api/config/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import { sessionsOf } from './engine.js';
 import { installedPages, pageBytes, pagesAMiB } from './host-storage.js';
@@ -113,7 +114,7 @@ export class ProtectionCheckers {
   private checkRound(source: SimNode, session: number, pages: number): void {
     // Changes since an epoch count in quarters of a MiB, which can add up to the size of a sweep.
     const sinceEpoch =
-      this.world.options.backups !== 'active' &&
+      hasStream(this.world.config) &&
       this.world.nodes
         .map((node) => sessionsOf(node)?.receiving)
         .some((one) => one?.id === session && one.based);

@@ -122,15 +122,14 @@ export const slowBackupIsNeeded: Observer = (occurred) => [
   }),
 ];
 
-/** As `capturesMax` in world.ts. */
 const capturesKept = 16;
 
-/** A target loads a checkpoint after more later ones than the world keeps for comparison. */
+/** A target loads a checkpoint after many later ones were taken. */
 export const checkpointLoadsLate: Observer = (occurred) => {
   const captured = new Set<number>();
   const loaded = new Map<SimNode, number>();
   return eachStep(({ world }) => {
-    for (const op of world.captures.keys()) captured.add(op);
+    for (const { op } of world.nodes.flatMap((node) => sessionsOf(node)?.sessions ?? [])) captured.add(op);
     for (const node of world.nodes) {
       const op = syncOpOf(node);
       if (op === loaded.get(node)) continue;

@@ -30,8 +30,9 @@ void t.test('a guest outlives the source that was to fill it', async (t) => {
     void source.engine!.vm.sync(target.id);
     // Somewhere on the way.
     let steps = world.random.below(40);
-    const underWay = (): boolean => sessionsOf(target)?.receiving != null && steps-- <= 0;
-    await until(underWay);
+    const receives = (): boolean => sessionsOf(target)?.receiving != null;
+    await until(receives);
+    await until(() => !receives() || steps-- <= 0);
     const phase = sessionsOf(target)?.receiving?.phase ?? 'none';
     phases.set(phase, (phases.get(phase) ?? 0) + 1);
     world.kill(source, true);

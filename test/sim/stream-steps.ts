@@ -17,7 +17,7 @@ export interface StreamStep {
 export const victims = ['primary', 'backup'] as const;
 export type Victim = (typeof victims)[number];
 
-async function watchFor(drill: Drill, name: string, watch: Watch): Promise<SimNode> {
+export async function watchFor(drill: Drill, name: string, watch: Watch): Promise<SimNode> {
   let found: SimNode | undefined;
   await drill.until(`the step "${name}" is not reached`, () => (found = watch()) !== undefined);
   drill.world.log(`${found!.id} is at the step "${name}"`);
@@ -92,18 +92,7 @@ function epochStep(step: string): StreamStep {
 
 // ---- a switch, which is a session
 
-const sourcePhases = [
-  'opening',
-  'offering',
-  'copying',
-  'settling',
-  'syncing',
-  'pausing',
-  'final',
-  'sending',
-  'resuming',
-  'confirming',
-] as const;
+const sourcePhases = ['opening', 'offering', 'copying', 'syncing', 'pausing', 'confirming'] as const;
 const targetPhases = ['preparing', 'opening', 'filling', 'applying', 'loading'] as const;
 
 function switchStep(to: 'active' | 'passive', side: 'source' | 'target', phase: string): StreamStep {

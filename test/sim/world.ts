@@ -471,7 +471,7 @@ export class World {
         takeDirty: () => sim.takeDirty(id),
         ramPath: () => join(this.directory, `${id}.ram.${++this.memories}`),
         collecting: (path) => this.flip(node, path),
-        captured: (image) => this.capture(node, image),
+        captured: (image) => this.captureOfTwo(node, image),
         stands: (image) => this.stand(node, image),
         loaded: () => this.standing.delete(id),
         goesOn: (image) => this.goOn(node, image),
@@ -479,9 +479,6 @@ export class World {
       this.random.fork(),
     );
   }
-
-  /** What a guest held that stood still behind a vm-sync entry, by the entry's op. */
-  readonly captures = new Map<number, Capture>();
 
   /** What both guests of a verification held, by the op of its vm-sync, then by node. */
   readonly stood = new Map<number, Map<NodeId, Capture>>();
@@ -528,20 +525,6 @@ export class World {
     this.unflip(node);
   }
 
-  private capture(node: SimNode, image: GuestMemoryImage): void {
-    const op = this.progress(node).deliveredOp;
-    // A verification may run beside a checkpoint.
-    if (sessionsOf(node)?.verifies === true) this.captureOfTwo(op, node, image);
-    if (sessionsOf(node)?.sending == null) return;
-    this.captures.set(op, { node: node.id, image, ...this.sim.service(node.id) });
-    // A target whose volume hangs loads its checkpoint many checkpoints later.
-    const awaited = this.nodes.map((one) => sessionsOf(one)?.target['arrived'].op);
-    for (const old of this.captures.keys()) {
-      if (this.captures.size <= capturesMax) break;
-      if (!awaited.includes(old)) this.captures.delete(old);
-    }
-  }
-
   /** A guard ends all guests, since all have the same trouble. */
   bootsAnew: () => void = () => undefined;
   /** Of all guards. */
@@ -558,7 +541,9 @@ export class World {
     }
   }
 
-  private captureOfTwo(op: number, node: SimNode, image: GuestMemoryImage): void {
+  private captureOfTwo(node: SimNode, image: GuestMemoryImage): void {
+    if (sessionsOf(node)?.verifies !== true) return;
+    const op = this.progress(node).deliveredOp;
     this.standing.set(node.id, image);
     const both = this.stood.get(op) ?? new Map<NodeId, Capture>();
     both.set(node.id, { node: node.id, image, ...this.sim.service(node.id) });

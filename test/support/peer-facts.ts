@@ -5,6 +5,7 @@ import type { StreamProgress } from '../../src/ports/stream.js';
 export const plainPeer = { booting: false, mustStage: false, reserved: false, anyLane: false } as const;
 
 export const noStream: StreamProgress = {
+  takesCheckpoints: false,
   supported: false,
   fed: 0,
   current: 0,

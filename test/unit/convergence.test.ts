@@ -1,12 +1,7 @@
 /** A resync against a model of a guest that dirties pages, and of a link that carries them. */
 import t from 'tap';
 
-import {
-  delaysClients,
-  nextInitialSpareRound,
-  nextRound,
-  nextSpareRound,
-} from '../../src/transfer/convergence.js';
+import { nextInitialSpareRound, nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 
 const options = transferOptions(0);
@@ -48,14 +43,6 @@ void t.test("a spare backup's pause is planned for the slowest round, not for th
   const last = { rounds: 5, roundPages: 4000, roundMs: 20, throttle: 0, slowestPageMs: 1.6 };
   t.equal(nextSpareRound({ ...last, pendingPages: 400 }, options), 0);
   t.equal(nextSpareRound({ ...last, pendingPages: 50 }, options), null);
-  const large = { ...last, pendingPages: options.copiedPages + 1 };
-  t.notOk(
-    delaysClients({ ...last, pendingPages: options.copiedPages }, options),
-    'a burst is sent from a copy',
-  );
-  t.ok(delaysClients(large, options), 'the guest would wait for a round that is not copied');
-  t.notOk(delaysClients({ ...large, slowestPageMs: 0.004 }, options), 'but not long on a fast link');
-  t.ok(delaysClients({ ...last, rounds: 0, pendingPages: 1 }, options), 'nor is a first round copied');
 });
 
 void t.test("a spare backup's initial sync ends behind a link that the guest outpaces", async (t) => {

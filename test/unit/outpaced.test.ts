@@ -90,9 +90,7 @@ void t.test('a link that has just turned slow is noticed during the first round'
   const complete = (peer: number, session: number, op: number): void => {
     step({ type: 'round-done', session, figures });
     step({ type: 'collected', session, pages: 0 });
-    pass(bounds.transferSettleMs);
-    for (const type of ['held', 'paused', 'collected', 'saved', 'copied', 'sent', 'resumed'])
-      step({ type, session, op, pages: 0, bytes: 0, covered: 0 });
+    for (const type of ['held', 'captured']) step({ type, session, op, pauseMs: 0, bytes: 0, covered: 0 });
     peers[peer - 1]!.syncOp = op;
     pass(1);
   };

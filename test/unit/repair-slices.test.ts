@@ -46,12 +46,8 @@ function repair(slices: number) {
     if (ending === 'suspected') tick(true);
     if (ending === 'failed') source.step({ type: 'failed', now, session, why: 'no room' }, out);
     source.step({ type: 'held', now, session, op: 17 }, out);
-    source.step({ type: 'paused', now, session }, out);
-    source.step({ type: 'collected', now, session, pages: 0 }, out);
+    source.step({ type: 'captured', now, session, pauseMs: 0, bytes: 0, covered: 0 }, out);
     source.step({ type: 'round-done', now, session, figures }, out);
-    source.step({ type: 'saved', now, session }, out);
-    source.step({ type: 'sent', now, session, bytes: 0, covered: 0 }, out);
-    source.step({ type: 'resumed', now, session }, out);
     tick();
     return {
       offer: out.find((effect) => effect.type === 'send')?.message,

@@ -32,6 +32,7 @@ const figures: RoundFigures = {
 class Bench {
   readonly told: string[] = [];
   readonly transfer: SessionDriver;
+  readonly queue: GuestQueue;
   readonly keeper = {
     runs: true,
     state: { phase: 'running' },
@@ -42,12 +43,12 @@ class Bench {
   };
   private now = 1;
 
-  constructor() {
+  constructor(takesCheckpoints = true) {
     const plane = new Proxy(
       {},
       {
         get: (_plane, name: string) => () => {
-          if (name === 'progress') return { stream: noStream };
+          if (name === 'progress') return { stream: { ...noStream, takesCheckpoints } };
           return void this.told.push(name);
         },
       },
@@ -65,6 +66,11 @@ class Bench {
       ramBytes: 0,
       disks: [],
     } as unknown as GuestRunner;
+    this.queue = new GuestQueue(
+      { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
+      () => '',
+      () => true,
+    );
     this.transfer = new SessionDriver(
       {
         core: transferOptions(1),
@@ -77,15 +83,10 @@ class Bench {
         plane,
         guest,
         keeper: this.keeper as unknown as SessionPorts['keeper'],
-        queue: new GuestQueue(
-          { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
-          () => '',
-          () => true,
-        ),
+        queue: this.queue,
         disks: null,
         imagesHaveRoom: () => true,
         protocolOf: () => 10,
-        dropConnection: () => this.told.push('cut off'),
         wantsPassive: () => false,
         primary: () => 1,
         disksSynced: () => undefined,
@@ -111,12 +112,14 @@ class Bench {
   }
 
   /** Up to where few pages are left. */
-  async untilCopied(): Promise<void> {
+  async untilCopied(duringRound = (): unknown => null): Promise<void> {
     const { transfer } = this;
     this.tick(0);
     transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
     transfer.onMessage(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
     await this.settle();
+    duringRound();
+    this.tick(0);
     transfer.onPlaneEvent({ type: 'transfer-round', session, figures });
     await this.settle();
   }
@@ -124,55 +127,58 @@ class Bench {
   /** Up to where the vm-sync has been delivered. */
   async untilHeld(): Promise<void> {
     await this.untilCopied();
-    this.tick(bounds.transferSettleMs);
     this.told.length = 0;
     this.transfer.onPlaneEvent({ type: 'transfer-held', session, op: 5 });
   }
 
-  /** Up to where the state has been posted, and nobody knows whether it has left. */
-  async untilSent(): Promise<void> {
-    await this.untilHeld();
-    await this.settle();
-    this.transfer.onPlaneEvent({ type: 'transfer-round', session, figures });
-    await this.settle();
+  captured(): void {
+    this.transfer.onPlaneEvent({ type: 'transfer-captured', session, pauseMs: 0.2, bytes: 1, covered: 0 });
   }
 }
 
-void t.test('the guest goes on only when nothing of a lost session is sent any more', async (t) => {
-  const bench = new Bench();
-  await bench.untilSent();
-  t.ok(bench.told.includes('transferSend'), 'the state has been posted');
-  bench.told.length = 0;
-  bench.transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
-  await bench.settle();
-  t.match(bench.told.slice(0, 2), ['cut off', 'transferSettle']);
-  t.notOk(bench.told.includes('resume'), 'the data plane has not said that it is done');
-  bench.transfer.onPlaneEvent({ type: 'transfer-settled', session: sessionId(view, 2) });
-  await bench.settle();
-  t.notOk(bench.told.includes('resume'), 'nor of this session');
-  bench.transfer.onPlaneEvent({ type: 'transfer-settled', session });
-  await bench.settle();
-  t.ok(bench.told.includes('resume'));
-});
-
-void t.test('a guest that is to stand still is asked for everything at once', async (t) => {
+void t.test('a resync sends its guest no command for the checkpoint', async (t) => {
   const bench = new Bench();
   await bench.untilHeld();
-  // No answer comes in this turn of the event loop.
-  for (let i = 0; i < 20; i++) await Promise.resolve();
-  t.same(bench.told, ['pause', 'dirtyCollect', 'saveState']);
   await bench.settle();
-  t.match(bench.told, ['pause', 'dirtyCollect', 'saveState', 'transferCollected', 'transferRound']);
+  t.same(bench.told, ['transferCapture']);
+  bench.captured();
+  t.same(bench.told, ['transferCapture', 'transferSend'], 'before any later event');
 });
 
-void t.test('what waits for the guest is there when it goes on', async (t) => {
-  const bench = new Bench();
-  await bench.untilSent();
-  bench.told.length = 0;
-  bench.transfer.onPlaneEvent({ type: 'transfer-sent', session, bytes: 1, covered: 0 });
-  // No answer comes in this turn of the event loop.
-  for (let i = 0; i < 20; i++) await Promise.resolve();
-  t.same(bench.told, ['resume', 'transferRelease']);
+void t.test(
+  'nothing collects the dirty log while a checkpoint is taken, or waits for an aborted one',
+  async (t) => {
+    for (const isAborted of [false, true]) {
+      const bench = new Bench();
+      await bench.untilHeld();
+      bench.queue.enqueue(async (guest) => void (await bench.queue.collect(guest, 0)));
+      await bench.settle();
+      t.notOk(bench.told.includes('dirtyCollect'));
+      if (isAborted)
+        bench.transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
+      else bench.captured();
+      await bench.settle();
+      t.ok(bench.told.includes('dirtyCollect'));
+    }
+  },
+);
+
+void t.test('a guest that takes no checkpoints is paused until its pages are copied', async (t) => {
+  const bench = new Bench(false);
+  await bench.untilHeld();
+  await bench.settle();
+  const commands = [
+    'pause',
+    'transferCollecting',
+    'dirtyCollect',
+    'saveState',
+    'transferCollected',
+    'transferCapture',
+  ];
+  t.same(bench.told.splice(0), commands);
+  bench.captured();
+  await bench.settle();
+  t.same(bench.told, ['transferSend', 'resume', 'transferRelease']);
 });
 
 void t.test('the rest of a verification begins when the guest has answered', async (t) => {
@@ -228,7 +234,7 @@ void t.test('a verification is refused when a transfer takes long', async (t) =>
 });
 
 void t.test('what was asked for counts though the session is over', async (t) => {
-  const bench = new Bench();
+  const bench = new Bench(false);
   await bench.untilHeld();
   for (let i = 0; i < 20; i++) await Promise.resolve();
   bench.transfer.onMessage(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
@@ -241,26 +247,13 @@ void t.test('what was asked for counts though the session is over', async (t) =>
   t.equal(bench.told.filter((what) => what === 'saveState').length, 1);
 });
 
-void t.test('a session that is lost before anything of its end was posted cuts nobody off', async (t) => {
-  const bench = new Bench();
-  const { transfer } = bench;
-  bench.tick(0);
-  transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-  transfer.onMessage(peer, mail({ type: 'refuse', session, reason: 'no guest runs here' }));
-  await bench.settle();
-  t.notOk(bench.told.includes('cut off'));
-  t.ok(bench.told.includes('transferClose'));
-});
-
 void t.test('a guest that responds is not replaced by one that owes a response', async (t) => {
   const bench = new Bench();
   bench.keeper.mute = true;
   bench.tick(0, false, { responsive: true });
   t.same(bench.told, []);
   bench.keeper.mute = false;
-  await bench.untilCopied();
-  bench.keeper.mute = true;
-  bench.tick(bounds.transferSettleMs);
+  await bench.untilCopied(() => (bench.keeper.mute = true));
   t.ok(bench.told.includes('transferSync'), 'a guest that is replaced already has nothing to lose');
 });
 
@@ -268,8 +261,7 @@ void t.test(
   'an initial sync outlasts a suspicion of the guest, and captures nothing meanwhile',
   async (t) => {
     const bench = new Bench();
-    await bench.untilCopied();
-    bench.keeper.suspected = true;
+    await bench.untilCopied(() => (bench.keeper.suspected = true));
     bench.tick(bounds.guardGraceMs);
     t.match(bench.transfer.sending, { session, phase: 'settling' });
     bench.keeper.suspected = false;

@@ -9,7 +9,7 @@ import { sessionId } from '../../src/wire/transfer-messages.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
-const { failingMs, settleMs, settledPages } = transferOptions(0);
+const { failingMs, settledPages } = transferOptions(0);
 const session = sessionId(1, 1);
 const none = new Uint8Array();
 const figures = {
@@ -86,7 +86,7 @@ void t.test('the source keeps copying, and proposes the vm-sync only as the prim
   t.same(source.collected(1), []);
   t.same(source.tick(failingMs / 2, unled), [], 'no vm-sync without leadership');
   t.same(source.tick(10, reelected), ['collect'], 'the guest has written meanwhile');
-  t.same([...source.collected(1), ...source.tick(settleMs, reelected)], ['propose'], 'nothing is sent twice');
+  t.same(source.collected(1), ['propose'], 'nothing is sent twice');
   t.equal(source.phase, 'syncing');
 });
 
@@ -125,8 +125,7 @@ void t.test('the source aborts at once what cannot continue without leadership',
 
   const proposed = Source.copying();
   proposed.roundDone();
-  proposed.collected(1);
-  t.same(proposed.tick(settleMs), ['propose']);
+  t.same(proposed.collected(1), ['propose']);
   t.same(proposed.tick(10, unled), sourceAborts, 'its vm-sync may be lost');
 });
 

@@ -166,29 +166,25 @@ class Pair {
       case 'collect':
         return say(effect.session, { type: 'collected', pages: this.random.below(2000) });
       case 'round':
-        assert(!effect.final || this.paused, 'the last round is made while the guest stands still');
-        if (effect.final && this.random.chance(0.5)) say(effect.session, { type: 'copied' });
         return say(effect.session, { type: 'round-done', figures });
       case 'propose': {
         const op = this.nextOp++;
         return say(effect.session, { type: 'held', op });
       }
-      case 'pause':
+      case 'capture':
         this.paused = true;
         this.pausedSince = this.now;
-        return say(effect.session, { type: 'paused' });
-      case 'save':
-        return say(effect.session, { type: 'saved' });
+        this.sent.set(effect.session, effect.op);
+        return say(effect.session, { type: 'captured', pauseMs: 0.2, bytes: 1, covered: 0 });
       case 'send-state':
-        return say(effect.session, { type: 'sent', bytes: 1 }, () => {
-          this.sent.set(effect.session, effect.op);
-          if (this.openAtTarget !== effect.session) return;
-          this.answer<TargetEvent>(effect.session, this.toTarget, { type: 'arrived', op: effect.op });
-        });
-      case 'resume':
         this.paused = false;
-        return say(effect.session, { type: 'resumed' });
+        return say(effect.session, { type: 'round-done', figures }, () => {
+          if (this.openAtTarget !== effect.session) return;
+          const op = this.sent.get(effect.session);
+          this.answer<TargetEvent>(effect.session, this.toTarget, { type: 'arrived', op });
+        });
       case 'close':
+        this.paused = false;
         return;
       case 'record':
         this.records.push(effect.record);
@@ -262,11 +258,9 @@ void t.test('a target is filled, and a request fills it again', (t) => {
   t.equal(record?.ok, true);
   t.equal(record?.reason, 'fill');
   t.equal(record?.op, pair.wholeOp);
-  t.ok((record?.rounds ?? 0) >= 2, 'one round while the guest runs, one while it stands still');
+  t.ok((record?.rounds ?? 0) >= 2, 'one round reads the guest, and one the checkpoint');
   t.equal(record?.sent, 6 * (record?.rounds ?? 0));
-  const { stopMs, collectMs, roundMs, saveMs, sendMs, resumeMs } = record!.pauseParts;
-  const parts = stopMs + collectMs + Math.max(roundMs, saveMs) + sendMs + resumeMs;
-  t.equal(parts, record?.pauseMs, 'the parts of the pause are all of it');
+  t.equal(record?.pauseMs, 0.2, 'the pause is that of the checkpoint');
   for (let i = 0; i < 100; i++) pair.step(5);
   t.equal(pair.records.length, 1, 'a member that is whole is left alone');
   pair.ask();
@@ -293,31 +287,6 @@ void t.test('a guest that has parted is compared with all of its memory', (t) =>
   t.match(offered('diverged', 2), { type: 'offer', baseOp: 0 });
   t.end();
 });
-
-void t.test(
-  'both guests stand still at once only if little has changed since the last copy for this member',
-  (t) => {
-    const first = (changed: number): string | undefined => {
-      const source = sourceWith({ changedSince: () => changed });
-      const out: SessionEffect[] = [];
-      const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
-      source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
-      source.step({ type: 'request', now: 0, peer: 1, cause: 'operator' }, out);
-      const session = source.running[0]?.session ?? 0;
-      const none = new Uint8Array();
-      source.step({ type: 'opened', now: 0, session, inbox: none }, out);
-      const message = { type: 'accept', session, based: true, inbox: none, ram: none } as const;
-      source.step({ type: 'mail', now: 0, from: 1, message }, out);
-      // Others may have been given what changed before.
-      source.step({ type: 'collected', now: 0, session, pages: 10 }, out);
-      source.step({ type: 'tick', now: 100, view: 1, canBeSource: true, peers }, out);
-      return out.map(({ type }) => type).find((type) => type === 'round' || type === 'propose');
-    };
-    t.equal(first(10), 'propose');
-    t.equal(first(100_000), 'round');
-    t.end();
-  },
-);
 
 void t.test('a copy that is made in its turn gives way to one that is asked for', (t) => {
   const source = sourceWith();
@@ -410,46 +379,17 @@ interface Copying {
   readonly tick: (now: number) => void;
 }
 
-void t.test('a guest has time to answer between the last look at its changes and the pause', (t) => {
-  const { source, session, out, tick } = copying(4096);
-  const { settledPages, settleMs } = transferOptions(0);
-  const proposed = (): boolean => out.some(({ type }) => type === 'propose');
-  const round = { ...figures, pages: 10 * settledPages };
-  source.step({ type: 'round-done', now: 5, session, figures: round }, out);
-  source.step({ type: 'collected', now: 6, session, pages: settledPages }, out);
-  tick(6 + settleMs - 1);
-  t.notOk(proposed());
-  tick(6 + settleMs);
-  t.ok(proposed());
-
-  const busy = copying(4096);
-  const left = { ...figures, pages: settledPages };
-  busy.source.step({ type: 'round-done', now: 5, session, figures: left }, busy.out);
-  busy.source.step({ type: 'collected', now: 6, session, pages: settledPages + 1 }, busy.out);
-  t.ok(
-    busy.out.some(({ type }) => type === 'propose'),
-    'one that changes more than can be followed is not waited for',
-  );
-  t.end();
-});
-
-void t.test('the guest resumes once its last pages are copied, however long the link takes', (t) => {
+void t.test('the guest pauses only for its checkpoint, however long the link takes', (t) => {
   const { source, session, out, tick } = copying(4096);
   const step = (now: number, event: object): void =>
     source.step({ ...event, now, session } as SourceEvent, out);
   step(5, { type: 'round-done', figures });
   step(6, { type: 'collected', pages: 10 });
-  tick(20);
+  t.equal(out.at(-1)?.type, 'propose', 'without a rest');
   step(21, { type: 'held', op: 7 });
-  step(22, { type: 'paused' });
-  step(23, { type: 'collected', pages: 10 });
-  step(24, { type: 'saved' });
-  t.not(out.at(-1)?.type, 'send-state');
-  step(25, { type: 'copied' });
+  t.match(out.at(-1), { type: 'capture', op: 7, round: 2 });
+  step(22, { type: 'captured', pauseMs: 0.3, bytes: 1, covered: 0 });
   t.equal(out.at(-1)?.type, 'send-state');
-  step(26, { type: 'sent', bytes: 1, covered: 0 });
-  t.equal(out.at(-1)?.type, 'resume');
-  step(27, { type: 'resumed' });
   for (let now = 1000; now < 60_000; now += 1000) {
     step(now, { type: 'progress', ...noProgress });
     tick(now);
@@ -458,7 +398,7 @@ void t.test('the guest resumes once its last pages are copied, however long the 
   t.notOk(source.isFailing(1, 60_001));
   const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 7 }];
   source.step({ type: 'tick', now: 60_002, view: 1, canBeSource: true, peers }, out);
-  t.match(out.at(-1), { record: { ok: true, pauseMs: 6, finalSent: figures.sent } });
+  t.match(out.at(-1), { record: { ok: true, pauseMs: 0.3, finalSent: figures.sent } });
   t.end();
 });
 

@@ -21,6 +21,7 @@ void Comparison::BeginAnew() {
 // Memory is taken when a member first says something.
 void Comparison::Begin(Member* member, uint64_t since) {
   member->since = since;
+  member->replaced = false;
   member->first_frame = first_frame_;
   for (const Capture& one : captures_) {
     if (one.op == since) member->first_frame = std::max(first_frame_, one.frames + 1);
@@ -33,11 +34,33 @@ void Comparison::Begin(Member* member, uint64_t since) {
   member->contents.assign(kFrames, 0);
 }
 
+void Comparison::Replace(PeerId member, uint64_t since) {
+  if (members_[member].since > since) return;
+  members_[member].since = since;
+  members_[member].replaced = true;
+  differing_ &= ~(1U << member);
+}
+
+void Comparison::Repaired(PeerId member, uint64_t since, uint64_t frames_made) {
+  if (!IsReplaced(member, since) || Differs(member, since)) return;
+  Begin(&members_[member], since);
+  members_[member].first_frame = std::max(first_frame_, frames_made + 1);
+}
+
+void Comparison::NotRepaired(PeerId member, uint64_t since) {
+  if (IsReplaced(member, since)) differing_ |= 1U << member;
+}
+
+void Comparison::ForgetMembers() {
+  for (Member& member : members_) member = {};
+  differing_ = 0;
+}
+
 void Comparison::Own(const OutputMark& mark, uint32_t slot, uint64_t kind) {
   OwnMark& own = own_.Put({mark, slot, kind});
   for (PeerId peer = 0; peer < members_.size(); ++peer) {
     Member& member = members_[peer];
-    if (member.since == 0) continue;
+    if (member.since == 0 || member.replaced) continue;
     const EarlyMark* early = member.early.Find(mark);
     if (early != nullptr) Compare(peer, own, early->mark);
   }
@@ -77,6 +100,7 @@ std::optional<OutputPlace> Comparison::Theirs(PeerId peer, uint64_t since, const
     Begin(&member, since);
     differing_ &= ~(1u << peer);
   }
+  if (member.replaced) return std::nullopt;
   if (mark.flow != 0) {
     OwnMark* own = own_.Find(mark);
     if (own == nullptr) member.early.Put({mark});
@@ -103,7 +127,7 @@ bool Comparison::CanBeSaid(const OutputPlace& place) const {
 
 bool Comparison::HasSaid(PeerId peer, uint64_t since, const OutputPlace& place) const {
   const Member& member = members_[peer];
-  if (member.since != since || since == 0) return false;
+  if (member.since != since || since == 0 || member.replaced) return false;
   if (place.flow != 0) {
     if (place.place == 0) return true;  // it tells of no byte
     const Agreed& agreed = member.agreed[place.slot];

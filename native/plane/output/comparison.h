@@ -40,7 +40,20 @@ class Comparison {
     captures_[captures_made_++ % captures_.size()] = {op, frames_made_};
   }
 
+  [[nodiscard]] uint64_t frames_made() const { return frames_made_; }
+
   // ---- the others'
+  // A repair replaces the member's guest. Nothing that it has said counts, or says before Repaired.
+  void Replace(PeerId member, uint64_t since);
+  // It continues from a checkpoint that was taken at `frames_made`.
+  void Repaired(PeerId member, uint64_t since, uint64_t frames_made);
+  // Nobody knows from which state it continues, so it differs.
+  void NotRepaired(PeerId member, uint64_t since);
+  [[nodiscard]] bool IsReplaced(PeerId member, uint64_t since) const {
+    return members_[member].since == since && members_[member].replaced;
+  }
+  // Other primaries may repair the members, so what they have said here ceases to count.
+  void ForgetMembers();
   // `since`: the entry as of which the member's guest is what it is. What it said before another
   // one counts no more. Returns the output of this guest that the mark agrees with.
   std::optional<OutputPlace> Theirs(PeerId member, uint64_t since, const OutputMark& mark);
@@ -81,6 +94,7 @@ class Comparison {
   };
   struct Member {
     uint64_t since = 0;
+    bool replaced = false;
     uint64_t first_frame = 0;        // what it says is compared with frames from here on
     std::vector<Agreed> agreed;      // by slot
     MarkTable<EarlyMark> early;      // this guest has not come so far

@@ -50,8 +50,11 @@ void OutputCommit::SetRule(OutputRule rule) {
 
 void OutputCommit::BeginBacklog(const Relied& one) {
   OutputBacklog& backlog = backlogs_[one.peer];
-  backlog = OutputBacklog(one.since, one.since == captured_op_ ? captured_ : one.covered);
-  if (one.covered == Relied::kAtCapture) backlog.Invalidate();
+  const Acknowledged& repaired = repairs_[one.peer].held;
+  backlog = OutputBacklog(one.since, std::max(one.since == captured_op_ ? captured_ : one.covered,
+                                              repaired.since == one.since ? repaired.covered : 0));
+  if (one.covered == Relied::kAtCapture || comparison_.IsReplaced(one.peer, one.since))
+    backlog.Invalidate();
 }
 
 void OutputCommit::NoteBacklog(const HeldOutput::Waiting& one) {
@@ -104,8 +107,11 @@ const Relied* OutputCommit::Find(PeerId peer) const {
 }
 
 uint64_t OutputCommit::CoveredBy(const Relied& one) const {
-  const Acknowledged& streamed = streamed_[one.peer];
-  return streamed.since == one.since ? std::max(one.covered, streamed.covered) : one.covered;
+  uint64_t covered = one.covered;
+  for (const Acknowledged* held : {&streamed_[one.peer], &repairs_[one.peer].held}) {
+    if (held->since == one.since) covered = std::max(covered, held->covered);
+  }
+  return covered;
 }
 
 bool OutputCommit::HoldsAllReleased(PeerId peer) const {
@@ -137,11 +143,15 @@ uint32_t OutputCommit::AwaitedByAcks() const {
 }
 
 Op OutputCommit::InputHeldBy(const Relied& one) const {
-  if (Executes(one)) return given_[one.peer].input;
-  const Acknowledged& streamed = streamed_[one.peer];
-  if (streamed.since != one.since) return 0;
   const Given& kept = kept_[one.peer];
-  return kept.since == one.since ? std::max(kept.input, streamed.input) : streamed.input;
+  const Op kept_input = kept.since == one.since ? kept.input : 0;
+  if (Executes(one)) {
+    const Acknowledged& repaired = repairs_[one.peer].held;
+    const Op repaired_input = repaired.since == one.since ? repaired.input : 0;
+    return std::max({given_[one.peer].input, kept_input, repaired_input});
+  }
+  const Acknowledged& streamed = streamed_[one.peer];
+  return streamed.since == one.since ? std::max(kept_input, streamed.input) : 0;
 }
 
 Op OutputCommit::SafeInput() const {
@@ -215,6 +225,21 @@ bool OutputCommit::Lacks(const Relied& backup, const HeldOutput::Waiting& one) c
          !comparison_.HasSaid(backup.peer, backup.since, one.place);
 }
 
+bool OutputCommit::LacksOldest(const Relied& backup) const {
+  uint64_t at = held_.first();
+  HeldOutput::Waiting oldest{};
+  return held_.Next(&at, &oldest) && Lacks(backup, oldest);
+}
+
+bool OutputCommit::CannotMatch(const Relied& backup, Nanoseconds now) const {
+  uint64_t at = held_.first();
+  HeldOutput::Waiting oldest{};
+  if (!held_.Next(&at, &oldest)) return false;
+  const bool unmatchable = last_unmatchable_ > std::max(CoveredBy(backup), held_.until()) ||
+                           (oldest.place.flow == 0 && now - held_.since() > kUnlikely);
+  return unmatchable && Lacks(backup, oldest);
+}
+
 void OutputCommit::NoteBehind(Nanoseconds now) {
   const auto before = std::exchange(behind_since_, {});
   const size_t needed = parts_.replication->quorum() - 1;
@@ -247,8 +272,12 @@ void OutputCommit::GuestBegins(Op since) {
 }
 
 void OutputCommit::StopLeading() {
+  const bool was_leading = std::exchange(leads_, false);
   rule_.relied.clear();
   streamed_ = {};
+  given_ = kept_ = {};
+  repairs_ = {};
+  if (was_leading) comparison_.ForgetMembers();
   executing_ = 0;
   backlogs_ = {};
   GuestEnds();
@@ -313,7 +342,7 @@ OutputPlace OutputCommit::PlaceOf(Frame frame) {
 
 void OutputCommit::ExpectDifference() {
   if (!parts_.replication->leading() || !parts_.gate->open()) return;
-  last_unmatchable_ = held_.last() + 1;
+  last_unmatchable_ = last_predicted_ = held_.last() + 1;
   if (held_.until() != HeldOutput::kAll &&
       std::exchange(reported_rule_, rule_.number) != rule_.number)
     parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
@@ -377,6 +406,10 @@ int OutputCommit::PollMarks(bool running) {
       TakeInputMark(from, record);
       continue;
     }
+    if (record.mark.flow == kRepairedMark) {
+      TakeRepairedMark(from, record);
+      continue;
+    }
     output = true;
     const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
     if (said.has_value() && backlogs_[from].since() == record.since) backlogs_[from].Match(*said);
@@ -384,8 +417,8 @@ int OutputCommit::PollMarks(bool running) {
   // Release sees what input has become safe.
   if (!output) return 0;
   may_release_ = true;
-  if (const uint64_t kind = comparison_.TakeDifference(); kind != 0)
-    habits_.Differed(kind, parts_.clock->Now());
+  const uint64_t kind = comparison_.TakeDifference();
+  if (kind != 0 && habits_.Differed(kind, parts_.clock->Now())) last_predicted_ = held_.last();
   const uint32_t before = std::exchange(reported_differing_, comparison_.differing());
   if ((reported_differing_ & ~before) != 0 && replication.leading())
     parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
@@ -402,18 +435,12 @@ void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   std::ranges::copy(held_.waits(), s->held_waits.begin());
   s->held_rule = rule_.number;
   FillBacklog(s);
-  uint64_t at = held_.first();
-  HeldOutput::Waiting oldest{};
-  const bool waits = held_.Next(&at, &oldest);
   const Nanoseconds now = parts_.clock->Now();
   const Nanoseconds held = now - held_.since();
   for (const Relied& one : rule_.relied) {
-    const bool lacks = waits && Lacks(one, oldest);
-    const bool unmatchable = last_unmatchable_ > std::max(one.covered, held_.until()) ||
-                             (oldest.place.flow == 0 && held > kUnlikely);
-    if ((lacks && unmatchable) || comparison_.Differs(one.peer, one.since))
-      s->held_differing |= 1U << one.peer;
-    if (!lacks) continue;
+    const bool differs = CannotMatch(one, now) || comparison_.Differs(one.peer, one.since);
+    if (differs && RepairGranted(one.peer) == 0) s->held_differing |= 1U << one.peer;
+    if (!LacksOldest(one)) continue;
     const Nanoseconds since = behind_since_[one.peer];
     s->lag[one.peer] = std::max({s->lag[one.peer], since == 0 ? 0 : std::min(now - since, held),
                                  held - parts_.options->resync_after});

@@ -58,12 +58,42 @@ class OutputCommit {
   // As bits: the backups that need the input now, because an ACK waits until they hold it.
   [[nodiscard]] uint32_t AwaitedByAcks() const;
 
+  // ---- repairs of active backups (plane/repair/repairs.h)
+  // The `since` of the peer's guest, if the rule grants its repair; otherwise 0.
+  [[nodiscard]] Op RepairGranted(PeerId peer) const;
+  // Its guest's output differs, will differ, or is overdue.
+  [[nodiscard]] bool NeedsRepair(PeerId peer, Nanoseconds now) const;
+  // When output that is held now will be overdue; INT64_MAX: none is held.
+  [[nodiscard]] Nanoseconds OverdueAt() const {
+    return held_.since() == 0 ? INT64_MAX : held_.since() + parts_.options->repair_after;
+  }
+  // The first checkpoint of a repair is taken. The peer's marks count no more.
+  void RepairReplaces(PeerId peer, Op since);
+  // As Streamed.
+  void RepairCovers(PeerId peer, uint64_t covered, Op input);
+  // The peer's marks count again once it has reported that it continues from this epoch.
+  void RepairEnds(PeerId peer, uint64_t repair, uint64_t epoch, uint64_t compared_frames);
+  // That guest is not repaired again. The control plane learns why output waits for it.
+  void RepairFailed(PeerId peer, Op since);
+  // The last frame after which a difference was expected.
+  [[nodiscard]] uint64_t last_predicted() const { return last_predicted_; }
+  [[nodiscard]] uint64_t RepairedUntil(PeerId peer) const { return repairs_[peer].held.covered; }
+  // As Habits::Expire.
+  void CompareAgain() { habits_.Expire(parts_.clock->Now()); }
+  [[nodiscard]] uint64_t compared_frames() const { return comparison_.frames_made(); }
+  // On the backup: its guest continues from this epoch; 0: from its own state.
+  void TellRepaired(uint64_t repair, uint64_t epoch);
+
   // ---- this replica's guest
   // Its state dates from this entry on.
   void GuestBegins(Op since);
+  [[nodiscard]] Op since() const { return since_; }
   // What is held never leaves.
   void GuestEnds();
-  void Lead() { comparison_.Lead(); }
+  void Lead() {
+    leads_ = true;
+    comparison_.Lead();
+  }
   void StopLeading();
   [[nodiscard]] ReleaseMode ModeOf(uint16_t port) const;
   // `input`: the last frame of the log that the guest has been given. False: the gate has dropped
@@ -123,6 +153,10 @@ class OutputCommit {
   void NoteBacklog(const HeldOutput::Waiting& one);
   void FillBacklog(PlaneSnapshot* snapshot) const;
   [[nodiscard]] bool Lacks(const Relied& backup, const HeldOutput::Waiting& one) const;
+  // No guest will produce some of the output that waits for this backup.
+  [[nodiscard]] bool CannotMatch(const Relied& backup, Nanoseconds now) const;
+  [[nodiscard]] bool LacksOldest(const Relied& backup) const;
+  void TakeRepairedMark(PeerId from, const MarkRecord& record);
   void NoteBehind(Nanoseconds now);
   // Where marks tell of this frame.
   [[nodiscard]] OutputPlace PlaceOf(Frame frame);
@@ -133,6 +167,11 @@ class OutputCommit {
     Op since = 0;
     uint64_t covered = 0;
     Op input = 0;
+  };
+  struct Repair {
+    Acknowledged held;
+    uint64_t id = 0, epoch = 0, compared_frames = 0;  // as RepairEnds
+    Op failed_since = 0;
   };
   struct Given {
     Op since = 0;
@@ -152,6 +191,7 @@ class OutputCommit {
   std::array<Acknowledged, kMaxMembers> streamed_{};
   std::array<Given, kMaxMembers> given_{};  // to active guests
   std::array<Given, kMaxMembers> kept_{};   // by passive ones
+  std::array<Repair, kMaxMembers> repairs_{};
   uint32_t executing_ = 0;
   Given told_;  // to `listener_`, of the guest here
   Nanoseconds input_mark_due_ = INT64_MAX;
@@ -164,6 +204,8 @@ class OutputCommit {
   Op captured_op_ = 0;
   uint64_t newest_released_ = 0;
   uint64_t last_unmatchable_ = 0;
+  uint64_t last_predicted_ = 0;
+  bool leads_ = false;
   bool checkpoints_only_ = false;
   bool may_release_ = false;  // a frame may have become covered
   // So that each is reported once.

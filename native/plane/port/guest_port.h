@@ -144,7 +144,8 @@ class GuestPort final : private FlowSink {
   void GoOn();
   // What travels with a guest beside its memory and its devices: connections, and frames that wait
   // in the rings. All that the guest has said is taken first.
-  void CaptureState(std::vector<std::byte>* state, Nanoseconds now);
+  // `checkpoint`: the state is as of its pause; null: the guest is paused. Errors: VM_LINK.
+  Status CaptureState(const Checkpoint* checkpoint, std::vector<std::byte>* state, Nanoseconds now);
   [[nodiscard]] PlaneFacts CaptureFacts(Nanoseconds now);
   // Deliver and egress begin anew.
   void RestartRings();
@@ -166,6 +167,12 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] Op kept_since() const { return kept_.since; }
   // Like InstallState, but the guest stays paused.
   Status KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now);
+  // A running guest has been paused for a repair. It keeps its flows and rings until an epoch
+  // comes.
+  void KeepOwnState(Nanoseconds now);
+  [[nodiscard]] bool MayKeepOwnState() const {
+    return running() && delivers_early_ && !resting_ && held_op_ == 0 && cut_input_.empty();
+  }
   // What CaptureEpoch made at `op`. After an error nothing has changed.
   Status KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds now);
   // Loads what is kept, and delivers the frames since.
@@ -210,7 +217,12 @@ class GuestPort final : private FlowSink {
   int PollTaps(Nanoseconds now);
   int TakeEgress(Nanoseconds now);
   int CommitEgress(Nanoseconds now);
+  void TakeEgressUntil(const Checkpoint& checkpoint, Nanoseconds now);
+  // `flows`: saved after the guest's output was taken. `checkpoint`: as in CaptureState.
+  Status AppendState(const Checkpoint* checkpoint, std::span<const std::byte> flows,
+                     std::vector<std::byte>* state, Nanoseconds now);
   Status Load(const PortState& state, Nanoseconds now);
+  Status LoadKept(Nanoseconds now);
   [[nodiscard]] uint32_t OwesMs(Nanoseconds now) const;
   void Owes(const PortState& state, Nanoseconds now);
   // The flows lack a part of the log, so they cannot judge new input.
@@ -312,6 +324,8 @@ class GuestPort final : private FlowSink {
     Op since = 0;
     std::vector<std::byte> state;
     std::optional<FlowMirror> flows;  // once an epoch has come; before, they are in `state`
+    bool is_repaired = false;         // so it still speaks as the guest of its last session
+    Nanoseconds own_since = 0;        // until an epoch comes, the table has its own flows
   };
   Kept kept_;
   CutInput cut_input_;

@@ -32,19 +32,40 @@ void GuestPort::Outrun() {
   resting_ = false;
 }
 
-// Of a guest that stands still. All that it has said is taken first.
-void GuestPort::CaptureState(std::vector<std::byte>* state, Nanoseconds now) {
+Status GuestPort::CaptureState(const Checkpoint* checkpoint, std::vector<std::byte>* state,
+                               Nanoseconds now) {
   FALCON_CHECK(!running() || cut_input_.empty());  // it precedes the view-start
-  while (PollEgress(now) > 0) {
+  if (checkpoint != nullptr) TakeEgressUntil(*checkpoint, now);
+  while (checkpoint == nullptr && PollEgress(now) > 0) {
   }
   if (commit_ != nullptr) commit_->Captured(held_op_);
-  std::vector<std::byte> flows, frames, builtin;
+  std::vector<std::byte> flows;
   flows_->Save(&flows, now);
-  if (!deliver_.CopyWaiting(&frames))
-    return events_->Fail({"VM_LINK", "the deliver ring is corrupt"});
-  if (builtin_ != nullptr) builtin_->Save(&builtin);
+  return AppendState(checkpoint, flows, state, now);
+}
+
+// The guest runs again by now. The flows must see nothing that it sent after the pause.
+void GuestPort::TakeEgressUntil(const Checkpoint& checkpoint, Nanoseconds now) {
+  egress_.StopAt(checkpoint.egress_tails);
+  while (TakeEgress(now) > 0) {
+  }
+  egress_.StopAt({});
+}
+
+// What the guest was given since the pause counts as still waiting.
+Status GuestPort::AppendState(const Checkpoint* checkpoint, std::span<const std::byte> flows,
+                              std::vector<std::byte>* state, Nanoseconds now) {
+  std::vector<std::byte> frames;
+  std::vector<std::byte> builtin;
+  const bool copied = checkpoint == nullptr
+                          ? deliver_.CopyWaiting(&frames)
+                          : deliver_.CopyWaiting(&frames, checkpoint->deliver_heads);
+  if (!copied) return {"VM_LINK", "the frames that waited at a checkpoint are overwritten"};
+  if (builtin_ != nullptr && checkpoint == nullptr) builtin_->Save(&builtin);
+  if (builtin_ != nullptr && checkpoint != nullptr) builtin_->SaveAtCheckpoint(&builtin);
   PortState{OwesMs(now), flows, frames, builtin_ != nullptr ? builtin : flows_->stations().bytes()}
       .AppendTo(state);
+  return Ok();
 }
 
 uint32_t GuestPort::OwesMs(Nanoseconds now) const {

@@ -13,25 +13,13 @@ constexpr int kTapFramesPerRound = 128;
 
 }  // namespace
 
-// The guest runs again by now. The flows have seen nothing that it sent after the pause, and what
-// it was given since counts as still waiting.
 Status GuestPort::CaptureEpoch(const Checkpoint& checkpoint, bool whole,
                                std::vector<std::byte>* state, Nanoseconds now) {
   FALCON_CHECK(cut_input_.empty());  // it precedes the view-start
-  egress_.StopAt(checkpoint.egress_tails);
-  while (TakeEgress(now) > 0) {
-  }
-  egress_.StopAt({});
+  TakeEgressUntil(checkpoint, now);
   std::vector<std::byte> flows;
-  std::vector<std::byte> frames;
-  std::vector<std::byte> builtin;
-  if (!deliver_.CopyWaiting(&frames, checkpoint.deliver_heads))
-    return {"VM_LINK", "the frames that waited at a checkpoint are overwritten"};
   flows_->SaveChanges(&flows, whole, now);
-  if (builtin_ != nullptr) builtin_->SaveAtCheckpoint(&builtin);
-  PortState{OwesMs(now), flows, frames, builtin_ != nullptr ? builtin : flows_->stations().bytes()}
-      .AppendTo(state);
-  return Ok();
+  return AppendState(&checkpoint, flows, state, now);
 }
 
 Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now) {
@@ -49,6 +37,12 @@ Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanose
   return Ok();
 }
 
+void GuestPort::KeepOwnState(Nanoseconds now) {
+  FALCON_CHECK(MayKeepOwnState());
+  kept_ = {delivered_op_, commit_->since(), {}, std::nullopt, true, now};
+  guest_ = GuestMode::kPassive;
+}
+
 Status GuestPort::KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds now) {
   FALCON_CHECK(passive() && op <= delivered_op_);
   if (op < kept_.op) return {"SYNC_PEER", "an epoch goes back in the log"};
@@ -61,19 +55,26 @@ Status GuestPort::KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds
     if (Status s = first.Apply(parsed.flows); !s.ok()) return s;
     kept_.flows = std::move(first);
   }
+  if (std::exchange(kept_.own_since, 0) != 0) flows_->Reset();
   Owes(parsed, now);
   parsed.flows = {};
   // An epoch that follows a cut is of a later primary, which has had all acknowledged input.
   cut_input_.Clear();
   kept_.op = op;
-  kept_.since = std::min(op, replication_->commit_op());
+  if (!kept_.is_repaired) kept_.since = std::min(op, replication_->commit_op());
   kept_.state.clear();
   parsed.AppendTo(&kept_.state);
   return Ok();
 }
 
-Status GuestPort::Activate(Nanoseconds now) {
-  FALCON_CHECK(passive());
+Status GuestPort::LoadKept(Nanoseconds now) {
+  if (kept_.own_since != 0) {
+    guest_ = GuestMode::kRunning;
+    next_flow_tick_ = 0;
+    deliver_.GoOn(now);
+    flows_->Stood(now - kept_.own_since, now);
+    return Ok();
+  }
   PortState parsed;
   if (Status s = parsed.Parse(kept_.state); !s.ok()) return s;
   std::vector<std::byte> flows;
@@ -85,8 +86,14 @@ Status GuestPort::Activate(Nanoseconds now) {
   flows_->SetRole(FlowRole::kBackup);
   Status loaded = Load(parsed, now);
   if (replication_->leading()) flows_->SetRole(FlowRole::kPrimary);
-  if (!loaded.ok()) return loaded;
-  replays_until_ = delivered_op_;
+  return loaded;
+}
+
+Status GuestPort::Activate(Nanoseconds now) {
+  FALCON_CHECK(passive());
+  if (Status s = LoadKept(now); !s.ok()) return s;
+  // A guest may be repaired again while it replays.
+  replays_until_ = std::max(replays_until_, delivered_op_);
   delivered_op_ = kept_.op;
   catches_up_ = true;
   SpeaksSince(kept_.since);

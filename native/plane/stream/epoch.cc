@@ -57,15 +57,6 @@ void ForEachRun(uint64_t mask, Visit visit) {
   }
 }
 
-void WritePage(const PageHeader& header, const std::byte* content, std::byte* to) {
-  std::memcpy(to, &header, sizeof header);
-  to += sizeof header;
-  ForEachRun(header.mask, [&](size_t at, size_t bytes) {
-    std::memcpy(to, content + at, bytes);
-    to += bytes;
-  });
-}
-
 }  // namespace
 
 PageEncoder::PageEncoder(size_t cached_pages, size_t ram_pages, size_t digest_bytes)
@@ -81,6 +72,18 @@ PageEncoder::PageEncoder(size_t cached_pages, size_t ram_pages, size_t digest_by
 void PageEncoder::Forget() {
   for (Way& way : cached_) way.page = kNoPage;
   digests_.Forget();
+}
+
+size_t PageEncoder::Write(uint64_t page, uint64_t mask, const std::byte* content, std::byte* out) {
+  if (mask == 0) return 0;
+  const PageHeader header{page, mask};
+  std::memcpy(out, &header, sizeof header);
+  size_t written = sizeof header;
+  ForEachRun(mask, [&](size_t at, size_t bytes) {
+    std::memcpy(out + written, content + at, bytes);
+    written += bytes;
+  });
+  return written;
 }
 
 void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
@@ -152,8 +155,7 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
       total += sizeof(PageHeader) + static_cast<size_t>(std::popcount(mask)) * kBlockSize;
   }
   WorkerPool::ForEach(pages.size(), total, [&](size_t i) {
-    if (masks_[i] != 0)
-      WritePage({pages[i], masks_[i]}, contents + i * kPageBytes, &out[offsets_[i]]);
+    Write(pages[i], masks_[i], contents + i * kPageBytes, out.data() + offsets_[i]);
   });
   return total;
 }

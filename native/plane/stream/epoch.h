@@ -78,6 +78,8 @@ class PageEncoder {
   // none for a range, or for a page that has not changed.
   size_t Encode(std::span<const uint64_t> pages, const std::byte* contents, const GuestShape& shape,
                 std::span<std::byte> out);
+  // Encodes these blocks of a page, and returns the bytes written: none without blocks.
+  static size_t Write(uint64_t page, uint64_t mask, const std::byte* content, std::byte* out);
   static void AppendRange(PageRun range, std::vector<std::byte>* out);
 
  private:

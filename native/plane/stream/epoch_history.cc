@@ -72,11 +72,11 @@ void EpochHistory::ReportExtents() {
   events_->Emit(PlaneEvent::Kind::kEpochWrote).bytes.assign(bytes.begin(), bytes.end());
 }
 
-void EpochHistory::Complete(const EpochHeader& epoch, Nanoseconds at) {
+void EpochHistory::Complete(const EpochHeader& epoch, Nanoseconds at, uint32_t fed) {
   if (epoch.anchor != 0) {
     ForgetExtents();
     PlaneEvent& event = events_->Emit(PlaneEvent::Kind::kEpochAnchor);
-    event.numbers = {epoch.branch, epoch.number};
+    event.numbers = {epoch.branch, epoch.number, fed};
     event.at = at;
   }
   if (stamps_ == nullptr) return;

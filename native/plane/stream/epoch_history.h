@@ -24,6 +24,8 @@ class EpochHistory {
   void Begin(const GuestShape& shape);
   // The guest was replaced, or its writes may be missed: there is no lineage until Begin.
   void Forget();
+  // A repair takes the guest to a later epoch, past others that it never has.
+  void ForgetLineage() { lineage_ = {}; }
 
   // `epoch` is later than last(). Device pages are ignored.
   void Written(uint64_t page, uint64_t epoch) { Written(PageRun{page, 1}, epoch); }
@@ -33,9 +35,11 @@ class EpochHistory {
   void Prefetch(uint64_t page) const;
   // After Written: emits the disk extents that are new.
   void ReportExtents();
+  // The disks may become a generation now, so every extent is new again.
+  void ForgetExtents();
   // After ReportExtents: the guest here has had this epoch, which has every write to the disks that
-  // began before `at`.
-  void Complete(const EpochHeader& epoch, Nanoseconds at);
+  // began before `at`. `fed`: the backups that get it from here, as bits.
+  void Complete(const EpochHeader& epoch, Nanoseconds at, uint32_t fed = 0);
   void SetExact(bool exact) { exact_ = exact; }
   // QEMU has reported these to a session.
   void Collected(const PageSet& pages);
@@ -73,7 +77,6 @@ class EpochHistory {
   // The first page with this stamp.
   [[nodiscard]] size_t PageOf(size_t stamp) const;
   void Stamp(PageRun run, uint64_t epoch);
-  void ForgetExtents();
 
   PlaneEvents* events_;
   Aside* aside_;

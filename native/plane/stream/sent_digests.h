@@ -1,18 +1,13 @@
 // Digests of what passive backups hold of each page of memory, so that a dirty page costs only the
 // parts that have changed, however large the working set is.
-//
-// A digest is NH on 64-bit words (Black et al., "UMAC", 1999), cut to 64 bits by multiply-shift
-// (Dietzfelbinger et al., 1997). Both are universal, and neither key nor digest leaves this
-// process. So whatever a guest writes, a change goes unseen with a probability below 2^-62.
 #pragma once
 
-#include <array>
 #include <cstddef>
 #include <cstdint>
 
 #include "os/mapped_memory.h"
 #include "os/prefetch.h"
-#include "pages/digest.h"
+#include "pages/part_hasher.h"
 
 namespace falcon {
 
@@ -33,18 +28,9 @@ class SentDigests {
   BlockMask Update(uint64_t page, const std::byte* content);
 
  private:
-  static constexpr size_t kPageWords = kPageBytes / sizeof(uint64_t);
-
-  [[nodiscard]] uint64_t DigestOf(const std::byte* part) const;
-
-  struct Key {
-    std::array<uint64_t, kPageWords> words;
-    __uint128_t factor, offset;
-  };
-
   size_t pages_;
   size_t parts_;
-  Key key_{};
+  PartHasher hasher_{MakeDigestKey()};
   MappedMemory digests_;
 };
 

@@ -14,17 +14,28 @@ constexpr Nanoseconds kLook = 200 * kMicrosecond;
 
 }  // namespace
 
-Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op since,
-                 GuestMemory memory, Aside* aside, StreamAckWriter* acks)
+Status Standby::Guest::Open(const TransferOptions& session) {
+  memory = std::make_shared<GuestMemory>();
+  devices =
+      std::make_shared<StandbyDevices>(session.state_path, session.variables.bytes / kPageBytes);
+  return GuestMemory::Open(session.ram_path, session.ram_bytes, memory.get());
+}
+
+Standby::Standby(const StreamParts& parts, const TransferOptions& session, Guest guest,
+                 Aside* aside, StreamAckWriter* acks, Nanoseconds now)
     : parts_(parts),
       acks_(acks),
       primary_{session.peer, parts.replication->peer(session.peer).generation},
       view_(parts.replication->view()),
       shape_{session.ram_bytes / kPageBytes, session.pages()},
-      memory_(std::move(memory)),
+      repair_(guest.is_repaired ? guest.since : 0),
+      memory_(std::move(guest.memory)),
       disks_(session, parts.port->checkpoints().size().budget / 2 + 1, aside),
-      devices_(session.state_path, session.variables.bytes / kPageBytes) {
-  ReadFrom(since);
+      devices_(std::move(guest.devices)),
+      flushed_at_(guest.is_repaired ? now : 0) {
+  // Most repairs write no disk.
+  if (repair_ == 0) disks_.OpenJournal();
+  ReadFrom(guest.since);
   parts.history->Begin(shape_);
 }
 
@@ -58,6 +69,7 @@ bool Standby::Follows() const {
 int Standby::Poll(Nanoseconds now) {
   int done = 0;
   if (!parts_.port->passive() || parts_.replication->leading()) End();
+  if (repair_ != 0 && (!Follows() || ack_.epoch >= last_)) End();
   if (!closing_ && !applying_) OfferToNewPrimary();
   if (!Follows()) ack_.ended = 1;
   if (ack_.ended == 0 && !applying_) {
@@ -95,7 +107,8 @@ void Standby::Acknowledge() {
   // An acknowledged epoch has reported its own input.
   const bool ahead = port.delivered_op() > port.needed_op() || ack_.epoch < accepted_;
   if (ack_.ended == 0 && !inherited_ && ahead && port.commit() != nullptr)
-    port.commit()->TellKeptInput(ack_.since, port.delivered_op());
+    port.commit()->TellKeptInput(repair_ == 0 ? ack_.since : port.commit()->since(),
+                                 port.delivered_op());
 }
 
 EpochHeader Standby::ReceivedHeader() const {
@@ -145,7 +158,7 @@ Status Standby::Receive(Nanoseconds now, int* done) {
 
 Status Standby::Hold(bool patient, Nanoseconds now) {
   // Only a session writes the file too, and that ends the standby first.
-  if (Status s = devices_.WriteFile(closing_); !s.ok()) return s;
+  if (Status s = devices_->WriteFile(closing_); !s.ok()) return s;
   memory_.Hold();
   patient_until_ = patient ? now + kHoldPatience : 0;
   return Ok();
@@ -169,7 +182,9 @@ Status Standby::Accept(Nanoseconds now) {
   const EpochHeader& header = epoch_.header;
   if (accepted_ != 0 && header.number != accepted_ + 1) return {"SYNC_PEER", "an epoch is missing"};
   if (Status s = parts_.port->KeepEpoch(header.op, epoch_.port_state, now); !s.ok()) return s;
-  if (devices_.Apply(epoch_)) parts_.events->Emit(PlaneEvent::Kind::kEpochDevicesChanged);
+  // A repaired guest loads its checkpoint at once, and needs no test.
+  if (devices_->Apply(epoch_) && repair_ == 0)
+    parts_.events->Emit(PlaneEvent::Kind::kEpochDevicesChanged);
   epoch_at_ = receiving_since_;
   accepted_ = header.number;
   if (std::exchange(inherited_, false)) {
@@ -182,7 +197,7 @@ Status Standby::Accept(Nanoseconds now) {
       epoch_.zeroed.size() + static_cast<size_t>(std::ranges::count_if(epoch_.changes, on_disk));
   if (writes > 0) ack_.disk_wait = static_cast<uint64_t>(disks_.Expect(writes, now));
   if (header.unflushed == 0) {
-    devices_.TakeVariables([&](size_t page, const std::byte* content) {
+    devices_->TakeVariables([&](size_t page, const std::byte* content) {
       disks_.Write(shape_.pages - shape_.ram_pages + page, content, now);
     });
     disks_.Flush(accepted_);
@@ -225,6 +240,7 @@ void Standby::Apply(Nanoseconds now) {
 
 Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
   if (disks_hang()) return now + BackOff::kFirstDelay;
+  if (!closing_ && ack_.epoch >= last_) return now;
   const bool waits =
       ack_waits_ || (memory_.held() && HasWholeEpoch()) ||
       (closing_ ? !settled() && !memory_.held() : disks_.full() || ack_.epoch < accepted_);

@@ -2,6 +2,9 @@
 // checked and acknowledged, and only then applied, so one that arrives in part changes nothing.
 // With `durability: disk`, that of an epoch with a flush also waits until all disk pages so far
 // are durable. It outlasts its primary, and offers its last epoch to the next one.
+//
+// An active backup has one while it is repaired (plane/repair/repairs.h). That ends with its
+// primary.
 #pragma once
 
 #include <memory>
@@ -19,9 +22,20 @@ namespace falcon {
 
 class Standby {
  public:
-  // The guest is in the state of the vm-sync `since`, which `session` has brought.
-  Standby(const StreamParts& parts, const TransferOptions& session, Op since, GuestMemory memory,
-          Aside* aside, StreamAckWriter* acks);
+  struct Guest {
+    std::shared_ptr<GuestMemory> memory;
+    std::shared_ptr<StandbyDevices> devices;
+    // The vm-sync whose state the guest has, or the RepairOrder::id.
+    uint64_t since = 0;
+    bool is_repaired = false;
+
+    // Errors: GUEST_MEMORY.
+    Status Open(const TransferOptions& session);
+  };
+
+  // `session`: the guest's last.
+  Standby(const StreamParts& parts, const TransferOptions& session, Guest guest, Aside* aside,
+          StreamAckWriter* acks, Nanoseconds now);
 
   int Poll(Nanoseconds now);
   // It takes no further epoch. It is soon settled().
@@ -29,6 +43,14 @@ class Standby {
     closing_ = true;
     ack_.ended = 1;
   }
+  // It ends once it has acknowledged this epoch.
+  void EndAfter(uint64_t epoch) { last_ = epoch; }
+  [[nodiscard]] bool ended() const { return closing_; }
+  // The RepairOrder::id; 0: the guest is passive.
+  [[nodiscard]] uint64_t repair() const { return repair_; }
+  [[nodiscard]] View view() const { return view_; }
+  // The last epoch that is here whole; 0: none.
+  [[nodiscard]] uint64_t accepted() const { return accepted_; }
   // It has ended, and memory and disks are those of its last epoch.
   [[nodiscard]] bool settled() const { return closing_ && in_place() && disks_.closed(); }
   // The memory is that of its last epoch.
@@ -48,7 +70,7 @@ class Standby {
   [[nodiscard]] Nanoseconds flushed_at() const { return flushed_at_; }
   [[nodiscard]] const StandbyDisks& disks() const { return disks_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.
-  [[nodiscard]] Status WriteDevices() { return devices_.WriteFile(true); }
+  [[nodiscard]] Status WriteDevices() { return devices_->WriteFile(true); }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
 
  private:
@@ -69,6 +91,8 @@ class Standby {
   StreamConnection primary_;
   View view_;
   GuestShape shape_;
+  uint64_t repair_;
+  uint64_t last_ = UINT64_MAX;
 
   RecordRingReader ring_;
   std::vector<std::byte> record_, received_;
@@ -77,8 +101,8 @@ class Standby {
   ParsedEpoch epoch_;
   size_t applied_ = 0;
   bool applying_ = false;
-  uint64_t accepted_ = 0;  // the last epoch that is here whole
-  StreamAck ack_;          // `ended`: for this primary
+  uint64_t accepted_ = 0;
+  StreamAck ack_;  // `ended`: for this primary
   bool closing_ = false;
   std::optional<StreamOffer> offer_;  // until the new primary sends something
   bool inherited_ = false;            // the last epoch is of an earlier primary
@@ -87,7 +111,7 @@ class Standby {
   StandbyMemory memory_;
   Nanoseconds patient_until_ = 0;  // of the hold
   StandbyDisks disks_;
-  StandbyDevices devices_;
+  std::shared_ptr<StandbyDevices> devices_;
   Nanoseconds epoch_at_ = 0;
   Nanoseconds flushed_at_ = 0;  // when the last epoch with a flush was accepted
 };

@@ -40,9 +40,17 @@ void StandbyDevices::TakeVariables(const PageSink& sink) {
   const std::vector<const std::byte*> contents = VariablesOf(state(), variable_pages_);
   const size_t known = variables_.size() / kPageBytes;
   if (!contents.empty()) variables_.resize(contents.size() * kPageBytes);
+  const auto has_changed = [&](size_t page) {
+    return page >= known ||
+           std::memcmp(&variables_[page * kPageBytes], contents[page], kPageBytes) != 0;
+  };
+  bool all = false;
+  for (size_t page = 0; guest_has_run_ && !all && page < contents.size(); ++page)
+    all = has_changed(page);
+  guest_has_run_ = guest_has_run_ && !all;
   for (size_t page = 0; page < contents.size(); ++page) {
+    if (!all && !has_changed(page)) continue;
     std::byte* taken = &variables_[page * kPageBytes];
-    if (page < known && std::memcmp(taken, contents[page], kPageBytes) == 0) continue;
     std::memcpy(taken, contents[page], kPageBytes);
     sink(page, taken);
   }

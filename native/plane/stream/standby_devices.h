@@ -22,6 +22,9 @@ class StandbyDevices {
   bool Apply(const ParsedEpoch& epoch);
   // The pages of the UEFI variables that have changed since the last call. The first has all.
   void TakeVariables(const PageSink& sink);
+  // The guest has run since, and may have written the variables. If the next call finds a change,
+  // it has all pages.
+  void GuestHasRun() { guest_has_run_ = true; }
   // Without `whole`, nobody else has written the file since the last call. Errors: SYNC_MEMORY.
   [[nodiscard]] Status WriteFile(bool whole);
 
@@ -35,6 +38,7 @@ class StandbyDevices {
   std::vector<bool> in_file_;  // for each page
   std::vector<std::byte> device_list_;
   std::vector<std::byte> variables_;  // as they were taken last
+  bool guest_has_run_ = false;
 };
 
 }  // namespace falcon

@@ -19,7 +19,10 @@ StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, A
     : batch_pages_(batch_pages), aside_(aside), closed_(session.disks.empty()) {
   if (closed_) return;
   writer_ = std::make_unique<JournalWriter>(session.journal_path, session.JournaledFiles(), aside);
-  writer_->Start(nullptr, Then::kStayOpen);
+}
+
+void StandbyDisks::OpenJournal() {
+  if (!closed_ && !std::exchange(opened_, true)) writer_->Start(nullptr, Then::kStayOpen);
 }
 
 // Disks report their progress in large steps, so it is estimated from the time.
@@ -101,12 +104,13 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   writing_since_.reset();
   NoteWritten(now);
   Recycle();
-  closed_ = closing_;
+  closed_ = closing_ || (closing && !opened_ && batch_ == nullptr);
   if (closed_) return Ok();
   const bool due = batch_ != nullptr && (urgent || full() || batch_->pages.size() >= window() / 2 ||
                                          now - batch_since_ >= kBatchAge);
   if (!due && !closing) return Ok();
   closing_ = closing;
+  opened_ = true;
   places_.clear();
   writing_ = std::exchange(gathering_, 0);
   if (batch_ != nullptr) {

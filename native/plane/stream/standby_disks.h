@@ -20,6 +20,8 @@ class StandbyDisks {
  public:
   // Those of the session, which may have none. A batch is full at `batch_pages`.
   StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside);
+  // Ahead of the first batch, which would otherwise do it.
+  void OpenJournal();
 
   // So many pages are placed before the next Poll. Returns for how long the guest should then write
   // no more, so that no epoch finds the batch full.
@@ -75,6 +77,7 @@ class StandbyDisks {
   Nanoseconds page_time_ = 0;  // as large batches have shown
   uint64_t syncs_ = 0;
   Nanoseconds moved_at_ = 0, waited_ = 0;
+  bool opened_ = false;
   bool closing_ = false;
   bool closed_;
 };

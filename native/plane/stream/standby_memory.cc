@@ -17,7 +17,7 @@ constexpr size_t kPrefetchAhead = 4;  // pages
 void StandbyMemory::Apply(std::span<const PageChange> changes) {
   if (!held_ && copies_.empty()) return ApplyInPlace(changes);
   for (const PageChange& change : changes) {
-    if (change.page < memory_.pages()) change.ApplyTo(Newest(change.page));
+    if (change.page < memory_->pages()) change.ApplyTo(Newest(change.page));
   }
 }
 
@@ -49,7 +49,7 @@ std::byte* StandbyMemory::Newest(uint64_t page) {
 
 void StandbyMemory::ApplyInPlace(std::span<const PageChange> changes) {
   const size_t pieces = std::max<size_t>(changes.size() / kPagesPerPiece, 1);
-  const size_t ram_pages = memory_.pages();
+  const size_t ram_pages = memory_->pages();
   WorkerPool::ParallelFor(pieces, [&](size_t piece) {
     const size_t end = changes.size() * (piece + 1) / pieces;
     for (size_t at = changes.size() * piece / pieces; at < end; ++at) {

@@ -5,6 +5,7 @@
 
 #include <array>
 #include <cstddef>
+#include <memory>
 #include <span>
 #include <unordered_map>
 #include <utility>
@@ -16,7 +17,7 @@ namespace falcon {
 
 class StandbyMemory {
  public:
-  explicit StandbyMemory(GuestMemory memory) : memory_(std::move(memory)) {}
+  explicit StandbyMemory(std::shared_ptr<GuestMemory> memory) : memory_(std::move(memory)) {}
 
   // Those of other pages than the RAM's are ignored.
   void Apply(std::span<const PageChange> changes);
@@ -32,11 +33,11 @@ class StandbyMemory {
   [[nodiscard]] size_t copies() const { return copies_.size(); }
 
  private:
-  [[nodiscard]] std::byte* At(uint64_t page) const { return &memory_.ram()[page * kPageBytes]; }
+  [[nodiscard]] std::byte* At(uint64_t page) const { return &memory_->ram()[page * kPageBytes]; }
   [[nodiscard]] std::byte* Newest(uint64_t page);
   void ApplyInPlace(std::span<const PageChange> changes);
 
-  GuestMemory memory_;
+  std::shared_ptr<GuestMemory> memory_;
   bool held_ = false;
   std::unordered_map<uint64_t, std::array<std::byte, kPageBytes>> copies_;
 };

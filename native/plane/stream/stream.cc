@@ -20,24 +20,29 @@ Stream::Stream(PlaneOptions options, Clock* clock, Fabric* fabric, Replication* 
       parts_{&options_, fabric, replication, port, events, &history_},
       sender_(parts_) {}
 
-void Stream::Feed(const TransferOptions& session) {
-  sender_.Join(session.peer, {session.ram_bytes / kPageBytes, session.pages()}, clock_->Now());
-}
-
 Status Stream::StandBy(const TransferOptions& session, std::span<const std::byte> state,
                        Op boot_op) {
   FALCON_CHECK(standby_ == nullptr || standby_->settled());
   if (options_.stream_ring_bytes == 0) return {"SYNC_PEER", "this replica cannot be passive"};
-  GuestMemory memory;
-  if (Status s = GuestMemory::Open(session.ram_path, session.ram_bytes, &memory); !s.ok()) return s;
-  const Op since = parts_.port->held_op();
+  Standby::Guest guest;
+  if (Status s = guest.Open(session); !s.ok()) return s;
+  guest.since = parts_.port->held_op();
   if (Status s = parts_.port->KeepState(state, boot_op, clock_->Now()); !s.ok()) {
-    aside_.Destroy(std::make_unique<GuestMemory>(std::move(memory)));
+    aside_.Do([memory = std::move(guest.memory)] {});
     return s;
   }
   aside_.Destroy(std::move(standby_));
-  standby_ = std::make_unique<Standby>(parts_, session, since, std::move(memory), &aside_, &acks_);
+  standby_ =
+      std::make_unique<Standby>(parts_, session, std::move(guest), &aside_, &acks_, clock_->Now());
   return Ok();
+}
+
+void Stream::StandByForRepair(const TransferOptions& session, Standby::Guest guest) {
+  FALCON_CHECK(standby_ == nullptr);
+  const Nanoseconds now = clock_->Now();
+  parts_.port->KeepOwnState(now);
+  history_.ForgetLineage();
+  standby_ = std::make_unique<Standby>(parts_, session, std::move(guest), &aside_, &acks_, now);
 }
 
 EpochHistory& Stream::History() {
@@ -46,7 +51,7 @@ EpochHistory& Stream::History() {
 }
 
 void Stream::Forget() {
-  sender_.DropAll({"PAGE_SET", "the dirty log was restarted"});
+  sender_.Forget({"PAGE_SET", "the dirty log was restarted"});
   History().Forget();
 }
 
@@ -62,7 +67,11 @@ void Stream::Settle(bool with_devices) {
 void Stream::Activate() {
   const bool ready = standby_ != nullptr && standby_->settled();
   if (!ready || !parts_.port->passive()) return Answer({"GUEST_WRONG_STATE", "it is not passive"});
-  Answer(parts_.port->Activate(clock_->Now()));
+  const Status status = parts_.port->Activate(clock_->Now());
+  // The primary of a later view has had no marks of the guest before.
+  if (status.ok() && standby_->repair() != 0 && standby_->view() == parts_.replication->view())
+    parts_.port->commit()->TellRepaired(standby_->repair(), standby_->accepted());
+  Answer(status);
 }
 
 void Stream::Hold(bool patient) {
@@ -93,8 +102,12 @@ int Stream::PollStandby(Nanoseconds now) {
     holding_.reset();
   }
   if (standby_ != nullptr && !standby_->settled()) return done;
-  if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt))
-    Answer(*with_devices && standby_ != nullptr ? standby_->WriteDevices() : Ok());
+  if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt)) {
+    const bool loads = *with_devices && standby_ != nullptr && standby_->epoch_at() != 0;
+    // They hold the frames of the guest that the repair has replaced.
+    if (loads && standby_->repair() != 0 && parts_.port->passive()) parts_.port->RestartRings();
+    Answer(loads ? standby_->WriteDevices() : Ok());
+  }
   // Unmapping takes as long as the memory is large.
   if (standby_ != nullptr && !parts_.port->passive()) aside_.Destroy(std::move(standby_));
   return done;

@@ -18,15 +18,22 @@ class Stream {
   Stream(PlaneOptions options, Clock* clock, Fabric* fabric, Replication* replication,
          GuestPort* port, PlaneEvents* events);
 
-  // ---- for sessions, while delivery stands behind their vm-sync
-  void Feed(const TransferOptions& session);
-  // Errors: GUEST_MEMORY, SYNC_PEER, FLOW_STATE.
+  // ---- for sessions and repairs
+  [[nodiscard]] const StreamParts& parts() const { return parts_; }
+  [[nodiscard]] StreamSender& sender() { return sender_; }
+  [[nodiscard]] StreamAckWriter& acks() { return acks_; }
+  [[nodiscard]] Aside& aside() { return aside_; }
+  // While delivery stands behind the session's vm-sync. Errors: GUEST_MEMORY, SYNC_PEER,
+  // FLOW_STATE.
   Status StandBy(const TransferOptions& session, std::span<const std::byte> state, Op boot_op);
+  // The running guest is paused, and becomes passive in its own state.
+  void StandByForRepair(const TransferOptions& session, Standby::Guest guest);
+  // Emits kEpochSettled.
+  void Answer(const Status& status);
   // Up to date with every checkpoint that QEMU has taken.
   [[nodiscard]] EpochHistory& History();
   // As EpochHistory's, without taking QEMU's answer first.
   [[nodiscard]] bool unreported_is_large() const { return history_.unreported_is_large(); }
-  [[nodiscard]] Aside& aside() { return aside_; }
   // The dirty log restarts, or the guest is another.
   void Forget();
 
@@ -59,7 +66,7 @@ class Stream {
   [[nodiscard]] std::span<std::byte> memory() const { return sender_.memory(); }
   [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
   // Null unless the guest here is passive.
-  [[nodiscard]] const Standby* standby() const { return standby_.get(); }
+  [[nodiscard]] Standby* standby() const { return standby_.get(); }
   // False also without epochs, since nothing else tells whether the guest has flushed a disk.
   [[nodiscard]] bool ShowsNoFlushSince(Nanoseconds at) const {
     if (sender_.streaming()) return sender_.flushed_at() < at;
@@ -70,8 +77,6 @@ class Stream {
   void FillSnapshot(PlaneSnapshot* plane) const;
 
  private:
-  void Answer(const Status& status);
-
   PlaneOptions options_;
   Nanoseconds allowed_ = 0;
   Clock* clock_;

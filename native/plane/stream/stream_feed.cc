@@ -22,6 +22,8 @@ void StreamFeed::Join(Op since, uint64_t first) {
   to_.generation = link.generation;
   since_ = since;
   first_ = first;
+  repairs_ = false;
+  given_ = {};
   input_ = 0;
   window_ = {parts_.fabric, to_.peer};
   ring_.Reset(link.connection, since, options.stream_ring_bytes,
@@ -31,6 +33,16 @@ void StreamFeed::Join(Op since, uint64_t first) {
 void StreamFeed::Continue(Op since, const StreamOffer& offer) {
   Join(since, offer.epoch + 1);
   offer_ = offer;
+}
+
+void StreamFeed::JoinForRepair(uint64_t repair) {
+  Join(repair, UINT64_MAX);
+  repairs_ = true;
+}
+
+void StreamFeed::Start(const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
+  first_ = epoch->number;
+  Push(epoch, now);
 }
 
 void StreamFeed::Leave() {
@@ -43,6 +55,7 @@ void StreamFeed::Leave() {
 void StreamFeed::Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
   if (!joined() || epoch->number < first_) return;
   if (backlog_.empty()) moved_at_ = now;
+  given_ = {epoch->number, epoch->compared_frames};
   backlog_.push_back(epoch);
   backlog_bytes_ += epoch->records->bytes();
 }
@@ -78,7 +91,11 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
     Epoch& epoch = *backlog_.front();
     if (epoch.holders == 0) limit_->Acknowledged(epoch.load, now);
     if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
-    parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
+    if (repairs_) {
+      parts_.port->commit()->RepairCovers(to_.peer, epoch.covered, epoch.op);
+    } else {
+      parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
+    }
     if (std::exchange(input_, epoch.input) != epoch.input) {
       PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochCovers);
       event.peer = to_.peer;

@@ -1,4 +1,4 @@
-// The epochs on their way to one passive backup.
+// The epochs on their way to one backup that is passive, or is being repaired.
 #pragma once
 
 #include <deque>
@@ -18,6 +18,7 @@ struct Epoch {
   uint64_t covered = 0;  // the last output that it covers
   uint64_t input = 0;    // the last console input that it has
   Op op = 0;
+  uint64_t compared_frames = 0;  // as Comparison::frames_made
   std::unique_ptr<EpochRecords> records;
   EpochLoad load;
   bool sent = false;  // all of it, to some backup
@@ -35,6 +36,12 @@ class StreamFeed {
   void Join(Op since, uint64_t first);
   // The backup holds the epoch of this offer, and gets all later ones. `since`: the view-start.
   void Continue(Op since, const StreamOffer& offer);
+  // The backup is being repaired, and gets no epoch before Start. `repair`: as RepairOrder::id.
+  void JoinForRepair(uint64_t repair);
+  // An epoch that was made for this backup alone. Those of the stream follow it.
+  void Start(const std::shared_ptr<Epoch>& epoch, Nanoseconds now);
+  // It gets no further epoch. Those that it has been given still arrive.
+  void Close() { first_ = UINT64_MAX; }
   void Leave();
   void Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now);
   // Takes its acknowledgement and posts what fits. Errors: FABRIC_DOWN, SYNC_ABANDONED.
@@ -42,6 +49,19 @@ class StreamFeed {
 
   [[nodiscard]] PeerId peer() const { return to_.peer; }
   [[nodiscard]] bool joined() const { return since_ != 0; }
+  [[nodiscard]] bool Has(uint64_t repair) const { return since_ == repair; }
+  [[nodiscard]] bool repairs() const { return joined() && repairs_; }
+  // It gets the next epoch.
+  [[nodiscard]] bool open() const { return joined() && first_ != UINT64_MAX; }
+  // Of the last epoch that it has been given, also after Leave.
+  struct Given {
+    uint64_t number = 0, compared_frames = 0;
+  };
+  [[nodiscard]] Given given() const { return given_; }
+  // The last epoch of this repair that the backup has acknowledged, also after Leave.
+  [[nodiscard]] uint64_t AcknowledgedOf(uint64_t repair) const {
+    return seen_.since == repair ? seen_.epoch : 0;
+  }
   [[nodiscard]] bool continued() const { return offer_.has_value(); }
   // It continues, and has not acknowledged an epoch of this primary yet.
   [[nodiscard]] bool inherited() const {
@@ -81,6 +101,8 @@ class StreamFeed {
   LinkWindow window_;
   Op since_ = 0;
   uint64_t first_ = 0;
+  bool repairs_ = false;
+  Given given_;
   uint64_t input_ = 0;  // of the last epoch that was acknowledged
   std::optional<StreamOffer> offer_;
   RecordRingWriter ring_;

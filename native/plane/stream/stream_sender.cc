@@ -58,12 +58,71 @@ StreamSender::StreamSender(const StreamParts& parts)
     feeds_.emplace_back(parts, static_cast<PeerId>(peer), &limit_);
 }
 
-void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
-  GuestPort& port = *parts_.port;
-  if (!channel().supported() || !parts_.replication->leading() || !port.running()) return;
-  FALCON_CHECK(port.held_op() != 0 && !channel().outstanding());
-  Welcome(port.held_op(), shape, now);
-  feeds_[peer].Join(port.held_op(), parts_.history->last() + 1);
+void StreamSender::Admit(CheckpointReader* reader) { readers_.push_back({reader}); }
+
+void StreamSender::Ask(CheckpointReader* reader, bool at_sync) {
+  const auto admitted = std::ranges::find(readers_, reader, &Reader::reader);
+  FALCON_CHECK(admitted != readers_.end() && idle());
+  *admitted = {reader, Reader::State::kAsking, at_sync};
+}
+
+void StreamSender::Dismiss(CheckpointReader* reader) {
+  std::erase_if(readers_, [reader](const Reader& one) { return one.reader == reader; });
+}
+
+bool StreamSender::HasReader(Reader::State state) const {
+  return std::ranges::find(readers_, state, &Reader::state) != readers_.end();
+}
+
+std::vector<CheckpointReader*> StreamSender::MoveReaders(Reader::State from, Reader::State to) {
+  std::vector<CheckpointReader*> moved;
+  for (Reader& one : readers_) {
+    if (one.state != from) continue;
+    one.state = to;
+    moved.push_back(one.reader);
+  }
+  return moved;
+}
+
+void StreamSender::FailReaders(const Status& why) {
+  using enum Reader::State;
+  for (const Reader::State state : {kAsking, kRequested, kReading}) {
+    for (CheckpointReader* reader : MoveReaders(state, kBusy)) reader->Ended(why);
+  }
+}
+
+void StreamSender::Synced(PeerId peer, bool passive, Nanoseconds now) {
+  const Op since = parts_.port->held_op();
+  FALCON_CHECK(since != 0 && !channel().outstanding());
+  synced_branch_ = streaming() ? branch_ : since;
+  synced_view_ = parts_.replication->view();
+  if (!passive) return;
+  Welcome(since, now);
+  newcomer_ = true;
+  feeds_[peer].Join(since, parts_.history->last() + 1);
+  TellQemu();
+}
+
+bool StreamSender::CanRepair() const {
+  return synced_branch_ != 0 && synced_view_ == parts_.replication->view() && channel().supported();
+}
+
+void StreamSender::JoinForRepair(PeerId peer, uint64_t repair, Nanoseconds now) {
+  // Repairs are too short for anchors of their own.
+  const Nanoseconds anchored_at = anchored_at_;
+  Welcome(synced_branch_, now);
+  anchored_at_ = anchored_at;
+  feeds_[peer].JoinForRepair(repair);
+  TellQemu();
+}
+
+void StreamSender::StartRepair(PeerId peer, const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
+  // It also has the writes of earlier checkpoints, and those may have been flushed.
+  EpochHeader header = header_;
+  header.unflushed = 0;
+  epoch->records->Finish(header);
+  totals_.bytes += epoch->records->bytes();
+  feeds_[peer].Start(epoch, now);
 }
 
 void StreamSender::Continue(Nanoseconds now) {
@@ -80,62 +139,99 @@ void StreamSender::Continue(Nanoseconds now) {
     if (!parts_.replication->peer(peer).up) continue;
     const std::optional<StreamAck> ack = ReadStreamAck(parts_, peer);
     if (!ack.has_value() || !wanted.IsIn(*ack, 0)) continue;
-    Welcome(since, history.shape(), now);
+    Welcome(since, now);
+    newcomer_ = true;
     feed.Continue(since, wanted);
+    TellQemu();
     // The backup is in sync again with the first epoch, so that does not wait for output.
     output_since_ = now - wait_.longest();
   }
 }
 
-void StreamSender::Welcome(Op since, const GuestShape& shape, Nanoseconds now) {
+void StreamSender::Welcome(Op since, Nanoseconds now) {
   if (!streaming()) {
-    branch_ = op_ = since;
+    branch_ = since;
+    op_ = parts_.port->delivered_op();
     view_ = parts_.replication->view();
     covered_ = parts_.port->commit()->last();
-    taken_at_ = anchored_at_ = now;
+    taken_at_ = anchored_at_ = flushed_at_ = now;
     output_since_ = 0;
-    parts_.history->Begin(shape);
-    channel().SetStream(branch_);
+    encoder_is_behind_ = true;
   }
   if (encoder_ == nullptr)
     encoder_ = std::make_unique<PageEncoder>(
-        std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost), shape.ram_pages,
-        staging_bytes() / 2);
-  newcomer_ = true;
+        std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost),
+        parts_.history->shape().ram_pages, staging_bytes() / 2);
+}
+
+void StreamSender::TellQemu() {
+  const uint64_t branch = Fed(false) == 0 ? 0 : branch_;
+  if (std::exchange(told_branch_, branch) != branch) channel().SetStream(branch);
 }
 
 void StreamSender::Drop(PeerId peer, const Status& why) {
   if (peer >= feeds_.size() || !feeds_[peer].joined()) return;
+  if (!feeds_[peer].repairs()) {
+    PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochFeedEnded);
+    event.peer = peer;
+    event.bytes = PlaneEvents::TextOf(why);
+  }
   feeds_[peer].Leave();
-  PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochFeedEnded);
-  event.peer = peer;
-  event.bytes = PlaneEvents::TextOf(why);
-  if (std::ranges::any_of(feeds_, &StreamFeed::joined)) return;
+  TellQemu();
+  if (Fed(true) != 0) return;
   branch_ = 0;
   encoding_.reset();
-  channel().SetStream(0);
 }
 
 void StreamSender::DropAll(const Status& why) {
   for (const StreamFeed& feed : feeds_) Drop(feed.peer(), why);
 }
 
+void StreamSender::Forget(const Status& why) {
+  DropAll(why);
+  FailReaders(why);
+  reading_ = requested_all_ = false;
+  devices_.Forget();
+  synced_branch_ = 0;
+}
+
 int StreamSender::TakeAnswer(Nanoseconds now) {
   const Replication& replication = *parts_.replication;
   const bool serves = replication.leading() && parts_.port->running();
   if (!serves) flushed_at_ = now;
-  if (streaming() && !(serves && replication.view() == view_))
-    DropAll({"LEADERSHIP_LOST", "the guest here is no longer the primary's"});
+  const bool is_used = streaming() || reading_ || devices_.known() || !readers_.empty();
+  if (is_used && (!serves || (streaming() && replication.view() != view_)))
+    Forget({"LEADERSHIP_LOST", "the guest here is no longer the primary's"});
   // A guest that a session pauses owes nothing.
   if (!channel().outstanding() && (!streaming() || parts_.port->held_op() != 0)) requested_at_ = 0;
   if (!channel().Answered()) return 0;
   channel().Take(&taken_);
   if (taken_.status == FALCON_CHECKPOINT_NOT_RUNNING) {
+    MoveReaders(Reader::State::kRequested, Reader::State::kAsking);
     retry_at_ = now + kRetry;
     return 1;
   }
   const Nanoseconds requested_at = std::exchange(requested_at_, 0);
   if (!taken_.unflushed) flushed_at_ = now;
+  const EpochLoad load = NotePages(now);
+  if (!serves) return 1;
+  Status status = StatusOf(taken_, zeroed_.size(), parts_.history->shape());
+  if (status.ok()) devices_.Begin(taken_, requested_all_, parts_.history->last() + 1);
+  if (status.ok() && streaming()) status = BeginEpoch(load, requested_at, now);
+  if (!status.ok()) {
+    DropAll(status);
+    FailReaders(status);
+    devices_.Forget();
+    return 1;
+  }
+  reading_ = true;
+  read_pages_ = 0;
+  for (CheckpointReader* reader : MoveReaders(Reader::State::kRequested, Reader::State::kReading))
+    reader->Taken(taken_, zeroed_, now);
+  return 1;
+}
+
+EpochLoad StreamSender::NotePages(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
   for (const uint64_t page : taken_.pages) history.Prefetch(page);
@@ -147,19 +243,16 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   for (const PageRun range : zeroed_) history.Written(range, history.last() + 1);
   history.ReportExtents();
   totals_.pages += taken_.pages.size();
-  if (!streaming()) return 1;
-  if (const Status status = BeginEpoch(load, requested_at, now); !status.ok()) DropAll(status);
-  return 1;
+  return load;
 }
 
 Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at, Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   GuestPort& port = *parts_.port;
-  if (Status s = StatusOf(taken_, zeroed_.size(), history.shape()); !s.ok()) return s;
-  const bool whole = std::exchange(newcomer_, false);
-  if (whole) encoder_->Forget();
-  std::vector<std::byte> bytes(sizeof header_);
-  if (Status s = port.CaptureEpoch(taken_, whole, &bytes, now); !s.ok()) return s;
+  const bool has_newcomer = std::exchange(newcomer_, false);
+  head_.assign(sizeof header_, {});
+  const bool whole = has_newcomer || HasReader(Reader::State::kRequested);
+  if (Status s = port.CaptureEpoch(taken_, whole, &head_, now); !s.ok()) return s;
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
   if (anchor) anchored_at_ = now;
@@ -171,23 +264,23 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at,
              .branch = branch_,
              .number = history.last() + 1,
              .op = op_,
-             .port_bytes = bytes.size() - sizeof header_,
+             .port_bytes = head_.size() - sizeof header_,
              .device_bytes = taken_.device_bytes,
              .anchor = anchor ? 1U : 0U,
              .unflushed = unflushed ? 1U : 0U};
-  history.Complete(header_, requested_at);
-  for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
-  encoding_ = std::make_shared<Epoch>();
-  encoding_->records = std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes,
-                                                      bytes, taken_.pages.size());
-  encoding_->number = header_.number;
-  encoding_->op = op_;
-  encoding_->input = taken_input_ = requested_input_;
-  encoding_->load = load;
+  history.Complete(header_, requested_at, Fed(true));
+  for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &head_);
+  load_ = load;
+  taken_input_ = requested_input_;
+  covered_ = port.commit()->last();
+  compared_frames_ = port.commit()->compared_frames();
+  // The first epoch of a repair is made for its backup alone.
+  const bool is_shared = std::ranges::any_of(feeds_, &StreamFeed::open);
+  const bool was_behind = std::exchange(encoder_is_behind_, !is_shared);
+  if (is_shared && (was_behind || has_newcomer)) encoder_->Forget();
+  if (is_shared) encoding_ = MakeEpoch(taken_.pages.size());
   // A backup takes the epoch only with the log up to its op.
-  parts_.replication->SendDeferred(Fed());
-  encoding_->covered = covered_ = port.commit()->last();
-  encoded_pages_ = 0;
+  parts_.replication->SendDeferred(Fed(true));
   taken_at_ = now;
   if (output_since_ != 0) wait_.Waited(now - taken_.pause - output_since_);
   output_since_ = 0;
@@ -197,19 +290,44 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at,
   return Ok();
 }
 
-void StreamSender::Encode(Nanoseconds now) {
-  EpochRecords& records = *encoding_->records;
-  const size_t first = encoded_pages_;
-  const size_t until = std::min(first + kPagesPerRound, taken_.pages.size());
-  records.Append(encoder_->Encode(std::span(taken_.pages).subspan(first, until - first),
-                                  taken_.contents + first * kPageBytes, parts_.history->shape(),
-                                  records.room()));
-  encoded_pages_ = until;
-  channel().FreeOvershoot(first, until);
-  if (encoded_pages_ < taken_.pages.size()) return;
-  records.Finish(header_);
-  totals_.bytes += records.bytes();
+std::shared_ptr<Epoch> StreamSender::MakeEpoch(size_t pages) {
+  auto epoch = std::make_shared<Epoch>();
+  epoch->number = header_.number;
+  epoch->covered = covered_;
+  epoch->input = taken_input_;
+  epoch->op = header_.op;
+  epoch->compared_frames = compared_frames_;
+  epoch->records =
+      std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes, head_, pages);
+  epoch->load = load_;
+  return epoch;
+}
+
+void StreamSender::ReadPages(Nanoseconds now) {
+  const size_t first = read_pages_;
+  read_pages_ = std::min(first + kPagesPerRound, taken_.pages.size());
+  const auto pages = std::span(taken_.pages).subspan(first, read_pages_ - first);
+  const std::byte* contents = taken_.contents + first * kPageBytes;
+  devices_.Read(pages, contents);
+  if (encoding_ != nullptr) {
+    EpochRecords& records = *encoding_->records;
+    records.Append(encoder_->Encode(pages, contents, parts_.history->shape(), records.room()));
+  }
+  for (const Reader& one : readers_) {
+    if (one.state == Reader::State::kReading) one.reader->Read(pages, contents);
+  }
+  channel().FreeOvershoot(first, read_pages_);
+  if (read_pages_ < taken_.pages.size()) return;
+  reading_ = false;
+  if (encoding_ != nullptr) FinishEpoch(now);
+  for (CheckpointReader* reader : MoveReaders(Reader::State::kReading, Reader::State::kBusy))
+    reader->Ended(Ok());
+}
+
+void StreamSender::FinishEpoch(Nanoseconds now) {
   const std::shared_ptr<Epoch> epoch = std::exchange(encoding_, nullptr);
+  epoch->records->Finish(header_);
+  totals_.bytes += epoch->records->bytes();
   for (StreamFeed& feed : feeds_) {
     if (feed.backlog_bytes() > staging_bytes() && feed.backlog_epochs() > kEpochsInFlight)
       Drop(feed.peer(), {"SYNC_MEMORY", "it is too far behind the stream"});
@@ -219,8 +337,8 @@ void StreamSender::Encode(Nanoseconds now) {
 
 int StreamSender::Poll(Nanoseconds now) {
   int done = TakeAnswer(now);
-  if (encoding_ != nullptr) {
-    Encode(now);
+  if (reading_) {
+    ReadPages(now);
     ++done;
   }
   for (StreamFeed& feed : feeds_) {
@@ -231,9 +349,11 @@ int StreamSender::Poll(Nanoseconds now) {
   return done;
 }
 
-uint32_t StreamSender::Fed() const {
+uint32_t StreamSender::Fed(bool with_repairs) const {
   uint32_t fed = 0;
-  for (const StreamFeed& feed : feeds_) fed |= feed.joined() ? 1U << feed.peer() : 0;
+  for (const StreamFeed& feed : feeds_) {
+    if (feed.joined() && (with_repairs || !feed.repairs())) fed |= 1U << feed.peer();
+  }
   return fed;
 }
 
@@ -250,7 +370,7 @@ uint32_t StreamSender::Late(Nanoseconds now) const {
 bool StreamSender::HasRoom() const {
   bool wanted = channel().under_pressure();
   for (const StreamFeed& feed : feeds_) {
-    if (!feed.joined()) continue;
+    if (!feed.open()) continue;
     const bool full = feed.backlog_bytes() > staging_bytes() / 2;
     // Each epoch takes the output in the egress ring, whether or not there is room for it.
     const bool overflows =
@@ -312,42 +432,53 @@ void StreamSender::NoteOutput(Nanoseconds now) {
 
 void StreamSender::RequestIfDue(Nanoseconds now) {
   const GuestPort& port = *parts_.port;
-  if (!streaming()) return;
-  NoteOutput(now);
-  channel().LimitPages(ClientsWait(now) ? limit_.pages() : 0);
-  holds_disks_until_ = HoldDisksUntil(now);
-  channel().HoldDisks(holds_disks_until_ != 0);
-  if (channel().outstanding() && port.commit()->filling()) channel().EndWait();
-  if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
-  if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
-  if (output_since_ == 0 && !BoundReached(now)) return;
+  if (!streaming() && readers_.empty()) return;
+  if (streaming()) {
+    NoteOutput(now);
+    channel().LimitPages(ClientsWait(now) ? limit_.pages() : 0);
+    holds_disks_until_ = HoldDisksUntil(now);
+    channel().HoldDisks(holds_disks_until_ != 0);
+  }
+  if (channel().outstanding() && (!readers_.empty() || port.commit()->filling()))
+    channel().EndWait();
+  if (!idle() || now < retry_at_ || parts_.events->full() || HasReader(Reader::State::kBusy))
+    return;
+  if (port.held_op() != 0 && std::ranges::none_of(readers_, &Reader::at_sync)) return;
+  if (!readers_.empty()) return Request(0, now);
+  if (!HasRoom() || (output_since_ == 0 && !BoundReached(now))) return;
   const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
-  const Nanoseconds wait = channel().under_pressure() ? 0 : wait_.next() - waited;
+  Request(channel().under_pressure() ? 0 : std::max<Nanoseconds>(wait_.next() - waited, 0), now);
+}
+
+void StreamSender::Request(Nanoseconds wait, Nanoseconds now) {
+  MoveReaders(Reader::State::kAsking, Reader::State::kRequested);
   channel().AllowZeroRanges(AllFeeds(&StreamFeed::takes_ranges));
   if (requested_at_ == 0) requested_at_ = now;
   requested_input_ = input_;
-  channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
+  requested_all_ = newcomer_ || !devices_.known();
+  channel().Request(wait, requested_all_);
 }
 
 Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
   if (std::ranges::any_of(feeds_, &StreamFeed::blocked)) return now + kBlockedLook;
-  if (!streaming() || parts_.events->failed()) return now + kSecond;
+  if ((!streaming() && readers_.empty()) || parts_.events->failed()) return now + kSecond;
   if (retry_at_ > now) return retry_at_;
-  return holds_disks_until_ != 0 ? holds_disks_until_ : now + kSecond;
+  return streaming() && holds_disks_until_ != 0 ? holds_disks_until_ : now + kSecond;
 }
 
 void StreamSender::FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const {
   StreamSnapshot* snapshot = &plane->stream;
+  snapshot->takes_checkpoints = channel().supported();
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
   snapshot->requested_at = requested_at_;
   // Epochs cease while only a backup that is far behind gets them.
   const bool recent = streaming() && now - taken_at_ < 2 * kEpochIdle;
   snapshot->unflushed = recent ? now - flushed_at_ : 0;
-  snapshot->fed = Fed();
+  snapshot->fed = Fed(false);
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {
-    if (!feed.joined()) continue;
+    if (!feed.joined() || feed.repairs()) continue;
     const uint32_t bit = 1U << feed.peer();
     // It produces no output, so only epochs count.
     plane->lag[feed.peer()] = std::max<Nanoseconds>(feed.Lag(now), 0);

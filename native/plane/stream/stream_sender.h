@@ -1,10 +1,13 @@
 // The primary's end of the checkpoint stream: it ends epochs, encodes them while the guest runs the
-// next, and feeds them to all passive backups.
+// next, and feeds them to all passive backups. It takes every checkpoint of the guest, also those
+// that sessions and repairs need (checkpoint_reader.h).
 #pragma once
 
 #include <memory>
 #include <vector>
 
+#include "plane/stream/checkpoint_reader.h"
+#include "plane/stream/device_image.h"
 #include "plane/stream/output_wait.h"
 #include "plane/stream/stream_feed.h"
 #include "vm/rings/checkpoint_channel.h"
@@ -15,12 +18,36 @@ class StreamSender {
  public:
   explicit StreamSender(const StreamParts& parts);
 
-  // The guest is paused behind a vm-sync, and a session is sending that state to the peer.
-  void Join(PeerId peer, const GuestShape& shape, Nanoseconds now);
+  // ---- readers
+  // No further checkpoint is requested until the reader calls Ask or Dismiss. That holds again from
+  // its Ended on.
+  void Admit(CheckpointReader* reader);
+  // No checkpoint is under way, so an admitted reader can copy pages.
+  [[nodiscard]] bool idle() const { return !channel().outstanding() && !reading_; }
+  // While idle(). `at_sync`: delivery stands behind the reader's vm-sync.
+  void Ask(CheckpointReader* reader, bool at_sync);
+  void Dismiss(CheckpointReader* reader);
+  // As of the checkpoint that was read last.
+  [[nodiscard]] const DeviceImage& devices() const { return devices_; }
+
+  // ---- feeds
+  // A session's checkpoint has just been taken. With `passive`, its target gets all later epochs.
+  void Synced(PeerId peer, bool passive, Nanoseconds now);
+  // A session of this primary has left the guest a branch on which repairs can number their epochs.
+  [[nodiscard]] bool CanRepair() const;
+  // Before the repair asks for its checkpoint.
+  void JoinForRepair(PeerId peer, uint64_t repair, Nanoseconds now);
+  // The checkpoint that is being read as an epoch, with room for so many pages and none in it.
+  [[nodiscard]] std::shared_ptr<Epoch> MakeEpoch(size_t pages);
+  // Completes such an epoch, which is the first of the peer's repair.
+  void StartRepair(PeerId peer, const std::shared_ptr<Epoch>& epoch, Nanoseconds now);
+  [[nodiscard]] StreamFeed& feed(PeerId peer) { return feeds_[peer]; }
   // Begins a branch for the backups that offer the epoch from which the guest here has continued.
   void Continue(Nanoseconds now);
   void Drop(PeerId peer, const Status& why);
   void DropAll(const Status& why);
+  // As Stream::Forget.
+  void Forget(const Status& why);
   // As Stream::Cover.
   void Cover(uint64_t input) { input_ = input; }
   // Takes a checkpoint that QEMU has finished, if there is one. Its pages are in no dirty log any
@@ -37,16 +64,32 @@ class StreamSender {
   void FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const;
 
  private:
+  struct Reader {
+    enum class State : uint8_t { kBusy, kAsking, kRequested, kReading };
+    CheckpointReader* reader;
+    State state = State::kBusy;
+    bool at_sync = false;
+  };
+
+  [[nodiscard]] bool HasReader(Reader::State state) const;
+  // Returns the readers that it has moved.
+  std::vector<CheckpointReader*> MoveReaders(Reader::State from, Reader::State to);
+  void FailReaders(const Status& why);
   // Before a backup joins. Unless the stream runs, it begins with the branch `since`.
-  void Welcome(Op since, const GuestShape& shape, Nanoseconds now);
+  void Welcome(Op since, Nanoseconds now);
+  // QEMU keeps track for passive backups only. Each change costs it a pass over its dirty log.
+  void TellQemu();
+  EpochLoad NotePages(Nanoseconds now);
   Status BeginEpoch(const EpochLoad& load, Nanoseconds requested_at, Nanoseconds now);
-  void Encode(Nanoseconds now);
+  void ReadPages(Nanoseconds now);
+  void FinishEpoch(Nanoseconds now);
+  void Request(Nanoseconds wait, Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
   [[nodiscard]] bool AllFeeds(bool (StreamFeed::*has)() const) const;
   // At least; 0: they need not be held.
   [[nodiscard]] Nanoseconds HoldDisksUntil(Nanoseconds now) const;
   [[nodiscard]] bool ClientsWait(Nanoseconds now) const;
-  [[nodiscard]] uint32_t Fed() const;
+  [[nodiscard]] uint32_t Fed(bool with_repairs) const;
   // As bits: the backups that lag a quorum by more than `stream_late`.
   [[nodiscard]] uint32_t Late(Nanoseconds now) const;
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
@@ -61,15 +104,27 @@ class StreamSender {
   std::vector<StreamFeed> feeds_;
   uint64_t branch_ = 0;  // 0: no backup is fed
   View view_ = 0;
-  uint32_t late_ = 0;      // at the last poll
-  bool newcomer_ = false;  // the next epoch builds on no earlier one
+  uint32_t late_ = 0;         // at the last poll
+  bool newcomer_ = false;     // the next epoch builds on no earlier one
+  uint64_t told_branch_ = 0;  // as QEMU knows the stream
+  // The branch of the last session's checkpoint, and its view.
+  uint64_t synced_branch_ = 0;
+  View synced_view_ = 0;
 
+  std::vector<Reader> readers_;
+  DeviceImage devices_;
+  bool requested_all_ = false;  // pages of the device state
+  bool reading_ = false;        // the pages of `taken_`
   Checkpoint taken_;
   std::vector<PageRun> zeroed_;  // its ranges
   std::unique_ptr<PageEncoder> encoder_;
+  bool encoder_is_behind_ = true;  // it has missed pages
   std::shared_ptr<Epoch> encoding_;
   EpochHeader header_{};
-  size_t encoded_pages_ = 0;
+  std::vector<std::byte> head_;  // all that precedes the pages
+  EpochLoad load_;
+  uint64_t compared_frames_ = 0;
+  size_t read_pages_ = 0;
 
   // Of the last epoch.
   uint64_t covered_ = 0;

@@ -119,24 +119,38 @@ Status DiskSource::FindWindows() {
   return Ok();
 }
 
-size_t DiskSource::sweep_pages() const {
-  return step_ == Phase::kGather ? kMaxPages : CountOf(pages_);
-}
-
 bool DiskSource::MakeCopies() {
   std::vector<std::unique_ptr<SparseCopy>> copies;
   for (const DiskImage& disk : disks_) {
     if (copies.emplace_back(SparseCopy::Make(disk.pages())) == nullptr) return false;
   }
   copies_ = std::move(copies);
+  pages_ = pending_;
   return true;
 }
 
-Status DiskSource::FillCopies() {
+Status DiskSource::FillCopies(size_t room) {
   for (size_t disk = 0; disk < disks_.size(); ++disk) {
-    if (Status s = copies_[disk]->Take(disks_[disk], pages_[disk]); !s.ok()) return s;
+    if (Status s = copies_[disk]->Take(disks_[disk], pages_[disk], &room); !s.ok()) return s;
   }
   return Ok();
+}
+
+void DiskSource::Replace(size_t page, const std::byte* content) {
+  for (const auto& copy : copies_) {
+    if (page < copy->pages()) return copy->Replace(page, content);
+    page -= copy->pages();
+  }
+}
+
+void DiskSource::Zero(PageRun run) {
+  size_t first = 0;
+  for (const auto& copy : copies_) {
+    const size_t from = std::max(run.first, first);
+    const size_t end = std::min(run.first + run.count, first + copy->pages());
+    if (from < end) copy->Zero({from - first, end - from});
+    first += copy->pages();
+  }
 }
 
 // Aside. What the guest writes for the first time meanwhile is noted by then.
@@ -175,11 +189,10 @@ Status DiskSource::TakeWindows(std::span<const std::byte> answer) {
 
 // Both sides' changes are known. A discard counts as one, however little of its range had data.
 void DiskSource::BeginWindows() {
-  // On ZFS a search for holes waits for the pool. A paused guest waits for that only after a
+  // On ZFS a search for holes waits for the pool. The last sweep waits for that only after a
   // discard so large that reading it would take longer.
-  const bool may_search = !still_ || sweep_pages() > kCopiedPagesMost;
-  // The holes that the disks have now say nothing of a copy.
-  if (may_search && !compares_ && copies_.empty() && CountOf(windows_) >= kHolesWorthAsking) {
+  const bool may_search = !still_ || CountOf(pages_) > kLargeRoundPages;
+  if (may_search && !compares_ && CountOf(windows_) >= kHolesWorthAsking) {
     step_ = Phase::kHoles;
     aside_does_ = session_.aside->Do([this] { FindHoles(); });
     return;
@@ -195,7 +208,8 @@ void DiskSource::FindHoles() {
     for (size_t window = windows_[disk].Next(0); window < windows_[disk].pages();
          window = windows_[disk].Next(window + 1)) {
       const size_t first = window * kWindowPages;
-      if (used <= first) used = image.NextUsed(first);
+      if (used <= first)
+        used = copies_.empty() ? image.NextUsed(first) : copies_[disk]->NextUsed(first);
       if (used >= std::min(first + kWindowPages, image.pages())) holes_[disk].Set(window);
     }
     holes_[disk].Subtract(sent_[disk]);
@@ -225,19 +239,6 @@ void DiskSource::EndSweep() {
   session_.aside->Do([freed = std::exchange(pages_, NoPages(places_))] {}, small);
   adds_ = DiskAdds::kNothing;
   step_ = Phase::kIdle;
-  if (still_) return;
-  // The guest is told to force its disks when it is made to stand still: what can be done before
-  // is.
-  step_ = Phase::kForce;
-  aside_does_ = session_.aside->Do([this] { failure_ = ForceAll(); });
-}
-
-// Aside.
-Status DiskSource::ForceAll() {
-  for (DiskImage& disk : disks_) {
-    if (Status s = disk.Force(); !s.ok()) return s;
-  }
-  return Ok();
 }
 
 Status DiskSource::Step(size_t max_bytes, int* done) {
@@ -264,9 +265,7 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
     if (!aside_does_.done()) return Ok();
     ++*done;
     if (!failure_.ok()) return failure_;
-    if (step_ == Phase::kForce) {
-      step_ = Phase::kIdle;
-    } else if (step_ == Phase::kHoles) {
+    if (step_ == Phase::kHoles) {
       AfterHoles();
     } else if (adds_ != DiskAdds::kNothing) {
       AskForWindows(adds_, Phase::kChanges);

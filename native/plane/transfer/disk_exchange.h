@@ -4,7 +4,7 @@
 // The source asks, the target answers; neither looks at a window in which neither has changed
 // anything, or that is a hole on both sides. What waits for a disk is done aside. One sweep over
 // all disks is a part of each round of a state transfer: sweeps repeat while the source's guest
-// runs, and the last is made with both guests standing still.
+// runs, and the last reads a checkpoint.
 //
 // A sweep is a pipeline (disk_pipeline.cc). While the target digests one batch of windows, the
 // source digests the same batch and packs the differences of the one before.
@@ -99,13 +99,14 @@ class DiskSource {
   // `from`: with kDisks, the window to begin with, counted over all disks.
   void Begin(RoundPages which, const TransferBase* since, size_t first, bool still,
              size_t from = 0);
-  // Of the sweep that has begun; kMaxPages while its changes are still being gathered.
-  [[nodiscard]] size_t sweep_pages() const;
-  // Before its first step: it will read from copies, and the target may add nothing. False: the
-  // host has no address space for them.
+  // The next sweep will read from copies, and the target may add nothing. False: the host has no
+  // address space for them.
   [[nodiscard]] bool MakeCopies();
-  // Then, aside. Errors: DISK_FAILED.
-  Status FillCopies();
+  // Then, aside: of the pages that were pending. Errors: as SparseCopy::Take.
+  Status FillCopies(size_t room);
+  // Then, as SparseCopy's. Pages are counted through all disks.
+  void Replace(size_t page, const std::byte* content);
+  void Zero(PageRun run);
   // Errors: DISK_FAILED, SYNC_PEER, those of InboxWriter::Step. Nothing is posted after one.
   Status Step(size_t max_bytes, int* done);
   [[nodiscard]] bool running() const { return step_ != Phase::kIdle; }
@@ -157,7 +158,6 @@ class DiskSource {
   void BeginPipeline(size_t from);
   void EndSweep();
   Status FindUsed();
-  Status ForceAll();
 
   // disk_pipeline.cc
   Status StepPipeline(int* done);

@@ -3,10 +3,9 @@
 //
 // The source says which pages to look at, the target digests them and says which others it has
 // changed itself, the source compares and writes the pages that differ straight into the target's
-// memory. Rounds repeat while the source's guest runs; the last one is made with both guests
-// standing still behind the vm-sync entry of the session, and the state of devices, flows and rings
-// follows it. If the last round follows another, the target adds nothing to it. It is then made
-// from a copy of its pages, so that the source's guest does not wait for the link.
+// memory. Rounds repeat while the source's guest runs. The last one reads a checkpoint that was
+// taken behind the vm-sync entry of the session (session_checkpoint.h), and the state of devices,
+// flows and rings follows it. It is never the first, so the target adds nothing to it.
 //
 // What is decided (when to begin, to stop, to give up) is decided elsewhere; here is what has to be
 // quick. Everything runs on the thread that polls, and never waits; what takes as long as memory is
@@ -41,8 +40,8 @@ using SessionId = uint64_t;
 // Sessions that a source runs at once. Each needs a region for its inbox; region 0 is the log's.
 inline constexpr size_t kLanes = kMaxRegions - 1;
 
-// The most that a last round copies, as `transferCopiedPages` in src/lib/bounds.ts.
-inline constexpr size_t kCopiedPagesMost = (size_t{64} << 20) / kPageBytes;
+// A round with more pages gets its buffers aside.
+inline constexpr size_t kLargeRoundPages = (size_t{64} << 20) / kPageBytes;
 
 // What a vm-sync entry carries.
 struct VmSyncPayload {
@@ -159,7 +158,7 @@ class TransferBases {
 struct TransferNews {
   enum class Kind : uint8_t {
     kRound,
-    kCopied,  // the last round needs the guest no more: Send need not wait for its end
+    kCopied,  // answers CopyPending
     kDiffering,
     kSent,
     kProgress,
@@ -171,7 +170,7 @@ struct TransferNews {
   Kind kind;
   std::array<uint64_t, kTransferNumbers>
       numbers{};    // kProgress: as Source::Progress; kRound: figures; kDiffering: as
-                    // DiskSource::differing; kSent: bytes; kArrived: op, boot op
+                    // DiskSource::differing; kArrived: op, boot op
   std::string why;  // kFailed: "CODE detail"
 };
 
@@ -235,6 +234,12 @@ class TransferSource : public TransferSession {
   virtual void Changed(const PageSet& pages) = 0;
   // The first round looks at these parts of the disks, not at all (TransferOptions::disk_changes).
   virtual void LimitDisks(std::span<const std::byte> changes) = 0;
+  // Before the last round, if the guest runs: copies the pending pages, which that round then
+  // reads. Errors: SYNC_MEMORY (also: more than `most` have data).
+  virtual Status CopyPending(size_t most) = 0;
+  // After kCopied: the checkpoint has other contents for these pages, or zeros on the disks.
+  virtual void Replace(size_t page, const std::byte* content) = 0;
+  virtual void Zero(PageRun run) = 0;
   // `bases` gives the pages since the common point, and with `final` begins a new one. `from`: with
   // kDisks, where to begin.
   virtual void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases,
@@ -242,7 +247,8 @@ class TransferSource : public TransferSession {
   void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases) {
     Round(round, pages, final, bases, 0);
   }
-  // `plane`: of DataPlane::Capture. Reads the state of devices from `path`.
+  // Once the last round has begun. `plane`: of GuestPort::CaptureState. Reads the state of devices
+  // from `path`.
   virtual Status Send(Op op, Op boot_op, const std::string& path,
                       std::span<const std::byte> plane) = 0;
 };

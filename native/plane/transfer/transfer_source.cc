@@ -16,7 +16,7 @@
 namespace falcon {
 namespace {
 
-// What one step posts at most while the guest runs, and while it stands still.
+// What one step posts at most in the earlier rounds, and in the last.
 constexpr size_t kRunningBytes = 128 << 10;
 constexpr size_t kStillBytes = 2 << 20;
 // So many pages go packed; fewer are not worth the turn, and more are sooner sent as they are.
@@ -91,6 +91,33 @@ class Source final : public TransferSource {
     if (disks_ != nullptr) disks_->Limit(changes);
   }
 
+  Status CopyPending(size_t most) override {
+    FALCON_CHECK(step_ == Step::kIdle && rounds_ > 0);
+    looked_at_ = pending_;
+    const size_t of_memory = looked_at_.Count();
+    if (of_memory > most) return {"SYNC_MEMORY", "the last round has too many pages"};
+    if (pages_ > 0) copy_ = SparseCopy::Make(pages_);
+    if ((pages_ > 0 && copy_ == nullptr) || (disks_ != nullptr && !disks_->MakeCopies()))
+      return {"SYNC_MEMORY", "there is no address space for the last round"};
+    step_ = Step::kCopy;
+    final_ = true;
+    const auto fill = [this, room = most - of_memory] {
+      if (copy_ != nullptr) copy_->Take(memory_.ram(), looked_at_);
+      failure_ = disks_ == nullptr ? Ok() : disks_->FillCopies(room);
+    };
+    aside_does_ = aside_->Do(fill, disks_ == nullptr && of_memory <= kStillPages);
+    return Ok();
+  }
+
+  void Replace(size_t page, const std::byte* content) override {
+    if (page < pages_) return copy_->Replace(page, content);
+    if (disks_ != nullptr) disks_->Replace(page - pages_, content);
+  }
+
+  void Zero(PageRun run) override {
+    if (disks_ != nullptr) disks_->Zero({run.first - pages_, run.count});
+  }
+
   void Round(uint32_t round, RoundPages which, bool final, TransferBases* bases,
              size_t from) override {
     FALCON_CHECK(step_ == Step::kIdle);
@@ -117,11 +144,10 @@ class Source final : public TransferSource {
       return;
     }
     record_ = {first ? 1U : 0U, all ? 1U : 0U, final ? 1U : 0U};
-    if (final && !first && which == RoundPages::kPending && StartCopy()) return;
     // Only now are changes noted. A page that the guest has touched for the first time before is
     // known from nowhere else.
     scans_ = all || (first && !all_known);
-    if (!scans_ && looked_at_.Count() <= kCopiedPagesMost) return Begin();
+    if (!scans_ && looked_at_.Count() <= kLargeRoundPages) return Begin();
     step_ = Step::kScan;
     aside_does_ = aside_->Do([this] { failure_ = Scan(); });
   }
@@ -129,7 +155,7 @@ class Source final : public TransferSource {
   Status Send(Op op, Op boot_op, const std::string& path,
               std::span<const std::byte> plane) override {
     if (failed_) return {"SYNC_ABANDONED", "its last round has failed"};
-    FALCON_CHECK(step_ == Step::kIdle || (copy_ != nullptr && step_ != Step::kCopy));
+    FALCON_CHECK(final_ && step_ != Step::kCopy);
     std::vector<std::byte> devices;
     if (Status s = ReadFile(path, options_.state_bytes(), &devices); !s.ok()) return s;
     if (devices.size() + plane.size() > options_.state_bytes())
@@ -137,9 +163,7 @@ class Source final : public TransferSource {
     state_record_ = {op, boot_op, pages_ == 0 ? 0 : round_, devices.size(), plane.size()};
     state_ = std::move(devices);
     Append(&state_, plane);
-    pages_ticket_ = fabric_->Posted(options_.peer);
     sending_ = true;
-    fabric_->RequestCompletion(options_.peer);
     if (step_ == Step::kIdle) StartState();
     return Ok();
   }
@@ -187,23 +211,6 @@ class Source final : public TransferSource {
     return copy_ != nullptr ? copy_->bytes() : memory_.ram();
   }
 
-  // False: the round is too large for a copy.
-  bool StartCopy() {
-    const size_t of_memory = looked_at_.Count();
-    const size_t of_disks = disks_ == nullptr ? 0 : disks_->sweep_pages();
-    if (of_memory + of_disks > kCopiedPagesMost) return false;
-    std::unique_ptr<SparseCopy> copy = SparseCopy::Make(pages_);
-    if (copy == nullptr || (disks_ != nullptr && !disks_->MakeCopies())) return false;
-    copy_ = std::move(copy);
-    step_ = Step::kCopy;
-    const auto fill = [this] {
-      copy_->Take(memory_.ram(), looked_at_);
-      failure_ = disks_ == nullptr ? Ok() : disks_->FillCopies();
-    };
-    aside_does_ = aside_->Do(fill, of_disks == 0 && of_memory <= kStillPages);
-    return true;
-  }
-
   void StartState() {
     outgoing_.resize(sizeof state_record_);
     std::memcpy(outgoing_.data(), &state_record_, sizeof state_record_);
@@ -212,17 +219,6 @@ class Source final : public TransferSource {
     outgoing_kind_ = InboxKind::kState;
     step_ = Step::kState;
     answered_ = true;
-  }
-
-  // The guest goes on when this is told: by then whatever was posted from its pages has left. The
-  // state is a copy, and leaves meanwhile.
-  void TellSent(std::vector<TransferNews>* news, int* done) {
-    if (!sending_ || pages_left_) return;
-    if (copy_ == nullptr && fabric_->Completed(options_.peer) < pages_ticket_) return;
-    pages_left_ = true;
-    ++*done;
-    const size_t bytes = state_record_.device_bytes + state_record_.plane_bytes;
-    news->push_back({TransferNews::Kind::kSent, {sizeof state_record_ + bytes}, {}});
   }
 
   // Aside. What the guest touches meanwhile is noted by then (Changed).
@@ -311,9 +307,9 @@ class Source final : public TransferSource {
       ++*done;
       if (!failure_.ok()) return failure_;
       news->push_back({TransferNews::Kind::kCopied, {}, {}});
-      Begin();
+      step_ = Step::kIdle;
+      return Ok();
     }
-    TellSent(news, done);
     if (disks_ != nullptr && disks_->running()) {
       if (Status s = PostRecords(*disks_, most, now, done); !s.ok()) return s;
       if (disks_->TellsProgress()) news->push_back({TransferNews::Kind::kProgress, Progress(), {}});
@@ -376,9 +372,10 @@ class Source final : public TransferSource {
       news->push_back({TransferNews::Kind::kRound, Numbers(), {}});
       if (sending_) StartState();
     }
-    if (step_ == Step::kState && pages_left_ && outgoing_.empty() && writer_.idle()) {
+    if (step_ == Step::kState && outgoing_.empty() && writer_.idle()) {
       ++*done;
       step_ = Step::kIdle;
+      news->push_back({TransferNews::Kind::kSent, {}, {}});
     }
     return Ok();
   }
@@ -621,8 +618,6 @@ class Source final : public TransferSource {
   bool answered_ = false;  // the last round is over, and the state follows it
   StateRecord state_record_{};
   std::vector<std::byte> state_;  // until then
-  uint64_t pages_ticket_ = 0;     // of the last write from the guest's pages
-  bool pages_left_ = false;
 };
 
 }  // namespace

@@ -29,7 +29,7 @@ type OfView = Record<
   Numbers<'view'>
 >;
 type OfSession = Record<
-  `transfer${'Rest' | 'Sync' | 'Look' | 'Settle' | 'Release' | 'Rings' | 'Apply' | 'Close'}`,
+  `transfer${'Rest' | 'Sync' | 'Look' | 'Release' | 'Rings' | 'Apply' | 'Close'}`,
   Session
 >;
 type Numbers<Name extends string> = Readonly<Record<Name, number>>;
@@ -48,7 +48,12 @@ export interface PlaneCommands extends OfView, OfSession {
   setForce: { force: boolean };
   setMembers: Numbers<'members' | 'voters'>;
   /** `covered` is -1 for null. */
-  releaseOutput: { view: number; rule: number; alone: boolean; relied: Numbers<keyof Relied>[] };
+  releaseOutput: {
+    view: number;
+    rule: number;
+    alone: boolean;
+    relied: (Numbers<'peer' | 'since' | 'covered'> & { repairable: boolean })[];
+  };
   admitInput: { admit: boolean };
   allowWideWindows: { allowed: boolean };
   requireLoggedInput: { required: boolean };
@@ -68,9 +73,11 @@ export interface PlaneCommands extends OfView, OfSession {
   };
   transferAttach: Session & { inbox: Uint8Array; ram: Uint8Array };
   transferLimitDisks: Session & { changes: Uint8Array };
+  transferCollecting: object;
   transferCollected: Session & { file: string };
   transferRound: Session & Numbers<'round' | 'pages' | 'from'> & { final: boolean };
-  transferSend: Session & { file: string; passive: boolean };
+  transferCapture: Session & { round: number; passive: boolean; paused: boolean };
+  transferSend: Session & { file: string };
   transferTake: Session & { file: string };
   transferInstall: Session & { passive: boolean };
   transferForget: Numbers<'peer'>;
@@ -81,6 +88,8 @@ export interface PlaneCommands extends OfView, OfSession {
   streamActivate: object;
   streamHold: { patient: boolean };
   streamRelease: object;
+  repairAccept: object;
+  repairRefuse: object;
 }
 
 /** What a data plane is reached through: a real replica, or one in a simulated world. */
@@ -221,7 +230,11 @@ export class NativePlane implements DataPlane {
     this.command('transferOpen', { ...o, ...defaults, ...variables, ...changes, disks });
   }
   releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {
-    const relied = members.map((one) => ({ ...one, covered: one.covered ?? -1 }));
+    const relied = members.map((one) => ({
+      ...one,
+      covered: one.covered ?? -1,
+      repairable: one.repairable === true,
+    }));
     this.command('releaseOutput', { view, rule, alone, relied });
   }
   transferRest(session: number): void {
@@ -233,6 +246,9 @@ export class NativePlane implements DataPlane {
   transferLimitDisks(session: number, changes: readonly ExtentRun[]): void {
     this.command('transferLimitDisks', { session, changes: bytesOfRuns(changes) });
   }
+  transferCollecting(): void {
+    this.command('transferCollecting', {});
+  }
   transferCollected(session: number, file: string): void {
     this.command('transferCollected', { session, file });
   }
@@ -242,17 +258,17 @@ export class NativePlane implements DataPlane {
   transferSync(session: number): void {
     this.command('transferSync', { session });
   }
-  transferSend(session: number, file: string, passive: boolean): void {
-    this.command('transferSend', { session, file, passive });
+  transferCapture(session: number, round: number, passive: boolean, paused: boolean): void {
+    this.command('transferCapture', { session, round, passive, paused });
+  }
+  transferSend(session: number, file: string): void {
+    this.command('transferSend', { session, file });
   }
   transferLook(session: number): void {
     this.command('transferLook', { session });
   }
   transferTake(session: number, file: string): void {
     this.command('transferTake', { session, file });
-  }
-  transferSettle(session: number): void {
-    this.command('transferSettle', { session });
   }
   transferRelease(session: number): void {
     this.command('transferRelease', { session });
@@ -293,6 +309,12 @@ export class NativePlane implements DataPlane {
   }
   streamRelease(): void {
     this.command('streamRelease', {});
+  }
+  repairAccept(): void {
+    this.command('repairAccept', {});
+  }
+  repairRefuse(): void {
+    this.command('repairRefuse', {});
   }
 
   tick(): void {
@@ -375,15 +397,19 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
     case 'epoch-wrote':
       return { type: event.type, extents: extentRunsOf(event.bytes ?? new Uint8Array()) };
     case 'epoch-anchor': {
-      const [branch = 0, epoch = 0] = event.numbers ?? [];
-      return { type: event.type, branch, epoch, at: event.atNs / nsPerMs };
+      const [branch = 0, epoch = 0, fed = 0] = event.numbers ?? [];
+      return { type: event.type, branch, epoch, fed, at: event.atNs / nsPerMs };
     }
     case 'epoch-covers':
       return { type: event.type, peer, input: op };
+    case 'repair-asked':
+      return { type: event.type, peer, since: op };
+    case 'repair-failed':
     case 'epoch-feed-ended':
       return { type: event.type, peer, why: text() };
     case 'epoch-continued':
       return { type: event.type, view, op };
+    case 'repair-over':
     case 'epoch-devices-changed':
       return { type: event.type };
     case 'storage-error':
@@ -434,18 +460,13 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
       const [pages = 0, next = 0, ...first] = event.numbers ?? [];
       return { type: 'transfer-differing', session: op, pages, next, first: first.slice(0, pages) };
     }
-    case 'transfer-settled':
-      return { type: 'transfer-settled', session: op };
     case 'transfer-held':
       return { type: 'transfer-held', session: op, op: event.numbers?.[0] ?? 0 };
+    case 'transfer-captured': {
+      const [pauseNs = 0, covered = 0, bytes = 0] = event.numbers ?? [];
+      return { type: event.type, session: op, pauseMs: pauseNs / nsPerMs, covered, bytes };
+    }
     case 'transfer-sent':
-      return {
-        type: 'transfer-sent',
-        session: op,
-        bytes: event.numbers?.[0] ?? 0,
-        covered: event.numbers?.[1] ?? 0,
-      };
-    case 'transfer-copied':
     case 'transfer-applied':
     case 'transfer-outrun':
     case 'transfer-installed':

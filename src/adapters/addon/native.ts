@@ -92,6 +92,7 @@ export interface NativePlaneOptions {
   readonly streamRingBytes?: number;
   readonly streamLateNs?: number;
   readonly resyncAfterNs?: number;
+  readonly repairAfterNs?: number;
   readonly streamStuckNs?: number;
   readonly streamAnchorNs?: number;
   /** Below 2^48, random: nobody outside may choose where a table keeps its flow. */

@@ -36,6 +36,7 @@ export const progressFields = [
   'voters',
   'leftFrames',
   'leftWaitNs',
+  'takesCheckpoints',
   'streamSupported',
   'streamFed',
   'streamCurrent',
@@ -140,6 +141,7 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
     [of(at.newerBranch), of(at.newerFirst), of(at.newerLast)],
   ] as const;
   return {
+    takesCheckpoints: of(at.takesCheckpoints) !== 0,
     supported: of(at.streamSupported) !== 0,
     fed: of(at.streamFed),
     current: of(at.streamCurrent),

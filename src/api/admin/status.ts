@@ -110,7 +110,7 @@ export interface SyncRecord {
   readonly bytes: number;
   /** Of page sets and digests, both ways. */
   readonly overheadBytes: number;
-  /** Of the last round, while both guests stood still. */
+  /** Of the last round, which is sent from the checkpoint. */
   readonly finalPages: number;
   readonly finalSent: number;
   readonly stateBytes: number;
@@ -121,7 +121,7 @@ export interface SyncRecord {
   readonly durationMs: number;
   /** How long the source's guest stood still. */
   readonly pauseMs: number;
-  /** What the pause went to. The last round runs while the state is saved; `send` begins when both are done. */
+  /** The pause is one step, `saveMs`. The other parts are 0, unless the source runs 0.3.0 or earlier. */
   readonly pauseParts: {
     readonly stopMs: number;
     readonly collectMs: number;
@@ -388,6 +388,8 @@ export interface ReplicaStatus {
     readonly pid: number | null;
     /** Op of the vm-sync entry by which it became a copy of another; 0: it was booted here, or there is none. */
     readonly syncOp: number;
+    /** How often this daemon has paused the guest for a repair; absent: never. */
+    readonly repairs?: number;
     /** It is paused, and receives checkpoints. Absent: it is not. */
     readonly passive?: true;
     /** It has served, and this replica knows of no guest that has since. Absent: it has not. */

@@ -3,7 +3,7 @@ import type { BackupMode } from '../../backups/mode.js';
 import { bounds } from '../../lib/bounds.js';
 import { policyOf } from '../../lib/release-mode.js';
 import type { BackupSetting } from '../../lib/release-mode.js';
-import type { StreamTotals } from '../../lib/stream-totals.js';
+import type { RepairTotals, StreamTotals } from '../../lib/stream-totals.js';
 import type { ClusterConfig } from './config.js';
 import type { QemuVmConfig } from './vm-config.js';
 
@@ -12,6 +12,8 @@ export type BackupsStatus = BackupMode & {
   /** The members whose guests are passive now. */
   readonly passive: readonly string[];
   readonly stream: StreamTotals;
+  /** Absent before protocol 14. */
+  readonly repairs?: RepairTotals;
 };
 
 /** `auto` has a choice only where output can leave by comparison, and has to wait for it. */

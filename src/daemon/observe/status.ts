@@ -42,6 +42,7 @@ import type { RoundProgress } from '../../transfer/types.js';
 import type { TransferRecord, VerifyRecord } from '../../transfer/types.js';
 import { renamed } from '../../guest/verdict.js';
 import type { Verdict } from '../../guest/verdict.js';
+import { repairTotalsOf } from './repair-totals.js';
 import { resyncRate } from './resync-rate.js';
 import { slowdownsOf } from './slowdowns.js';
 
@@ -134,6 +135,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       pid: guest?.pid ?? null,
       syncOp: summary.syncOp,
       ...(summary.conditions.includes('passive') && { passive: true }),
+      ...(engine.vm.sessions.repairs.begun > 0 && { repairs: engine.vm.sessions.repairs.begun }),
       ...(engine.vm.guest.mark !== null && guest?.survival !== undefined && { newest: true }),
       ...(engine.vm.guest.runs && summary.conditions.includes('starting') && { starting: true }),
       ...(adoptionObstacle !== null && { waitsFor: adoptionObstacle }),
@@ -173,7 +175,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     ),
     sync: syncStatus(engine.vm, node.name, (index) => nodes[index]?.name ?? String(index)),
     release: releaseStatus(sources, counters, progress.heldSince, now),
-    ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
+    ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources, counters)),
     outputs: plane.outputs(),
     healsWaiting: engine.vm.admin.outputs
       .waiting(now)
@@ -203,7 +205,10 @@ function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
   return { content, levelAt: time(levelAt), equalAt: time(equalAt) };
 }
 
-function backupsStatus({ cluster, engine, plane }: StatusSources): Pick<ReplicaStatus, 'backups'> {
+function backupsStatus(
+  { cluster, engine, plane }: StatusSources,
+  counters: Record<string, number>,
+): Pick<ReplicaStatus, 'backups'> {
   const { vm } = cluster.config;
   if (vm.kind !== 'qemu') return {};
   const passive = engine.vm.admin.passiveMembers.map(
@@ -211,7 +216,13 @@ function backupsStatus({ cluster, engine, plane }: StatusSources): Pick<ReplicaS
   );
   const stream = plane.progress().stream.totals;
   return {
-    backups: { setting: vm.backups ?? 'active', ...engine.vm.admin.status.backupMode, passive, stream },
+    backups: {
+      setting: vm.backups ?? 'active',
+      ...engine.vm.admin.status.backupMode,
+      passive,
+      stream,
+      repairs: repairTotalsOf(counters),
+    },
   };
 }
 
@@ -334,16 +345,7 @@ export function verifyResult(
 
 export function syncRecord(record: TransferRecord, name: (index: number) => string): SyncRecord {
   const { reason, ok, why, op, based, rounds, pages, equal, sent } = record;
-  const {
-    partial,
-    found,
-    bytes,
-    overheadBytes,
-    finalPages,
-    finalSent,
-    stateBytes,
-    pauseParts: parts,
-  } = record;
+  const { partial, found, bytes, overheadBytes, finalPages, finalSent, stateBytes } = record;
   return {
     ...{ target: name(record.peer), at: wallTime(record.startedAt, clockMs()) },
     ...{ reason, ok, why, op, based, rounds, pages, equal, sent },
@@ -355,12 +357,12 @@ export function syncRecord(record: TransferRecord, name: (index: number) => stri
     durationMs: tenths(record.durationMs),
     pauseMs: tenths(record.pauseMs),
     pauseParts: {
-      stopMs: tenths(parts.stopMs),
-      collectMs: tenths(parts.collectMs),
-      roundMs: tenths(parts.roundMs),
-      saveMs: tenths(parts.saveMs),
-      sendMs: tenths(parts.sendMs),
-      resumeMs: tenths(parts.resumeMs),
+      stopMs: 0,
+      collectMs: 0,
+      roundMs: 0,
+      saveMs: tenths(record.pauseMs),
+      sendMs: 0,
+      resumeMs: 0,
     },
   };
 }

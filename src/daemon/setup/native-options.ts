@@ -52,6 +52,7 @@ export function planeOptions(
     inflightEntries: bounds.inflightEntriesMax,
     streamLateNs: bounds.streamLateMs * nsPerMs,
     resyncAfterNs: (bounds.comparedLateMs - bounds.streamLateMs) * nsPerMs,
+    repairAfterNs: bounds.repairLateMs * nsPerMs,
     heartbeatNs: heartbeatMs * nsPerMs,
     leaseNs: leaseMs * nsPerMs,
     deciderStallNs: config.timing.stallMs * nsPerMs,
@@ -127,12 +128,14 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
   };
 }
 
-/** Also with `vm.backups: active`, so that members can change that setting one at a time. */
+/** Every resync stages a checkpoint. Repairs use the rings of the stream, so active backups have them too. */
 function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
-  if (config.vm.kind !== 'qemu' || !hasStream(config)) return {};
+  if (config.vm.kind !== 'qemu') return {};
   return {
-    streamRingBytes: bounds.streamRingBytes,
-    streamStuckNs: bounds.transferFailingMs * nsPerMs,
+    ...(hasStream(config) && {
+      streamRingBytes: bounds.streamRingBytes,
+      streamStuckNs: bounds.transferFailingMs * nsPerMs,
+    }),
     stagedPages: (stagingMiBOf(config.vm) * mebibyte) / bounds.guestPageBytes,
     overshootPages: (bounds.stagingOvershootMiB * mebibyte) / bounds.guestPageBytes,
   };

@@ -70,6 +70,11 @@ export class BackupKinds {
     return passive && anyLane && !reserved;
   }
 
+  /** Whether a difference is repaired. That of a trial's first backup ends the trial instead. */
+  staysActive(peer: PeerFacts): boolean {
+    return !this.policy.triesCanary && !this.wantsPassive(peer);
+  }
+
   /**
    * Feeds measurements to the policy that chooses active or passive backups. Called on a primary whose guest
    * is the VM, before any session begins.

@@ -46,11 +46,20 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'protocolOf' | '
   readonly peers: Pick<Peers, 'recentlyActive'>;
   readonly transfer: Pick<
     SessionDriver,
-    'sessions' | 'receiving' | 'active' | 'queue' | 'ask' | 'isFailing' | 'isOutpaced' | 'find' | 'tick'
+    | 'sessions'
+    | 'receiving'
+    | 'active'
+    | 'queue'
+    | 'ask'
+    | 'isFailing'
+    | 'isOutpaced'
+    | 'find'
+    | 'tick'
+    | 'repairs'
   >;
   readonly readiness: Pick<Readiness, 'cut' | 'isDisconnected'>;
   readonly voters: Pick<Voters, 'lagsOf'>;
-  readonly queue: Pick<GuestQueue, 'generations'>;
+  readonly queue: Pick<GuestQueue, 'generations' | 'grantsRepairs'>;
   readonly hasDisks: boolean;
   readonly recordDisruption: RecordDisruption;
   /** Whether `durability: disk` is in force, and no pending change would end it. */
@@ -145,11 +154,12 @@ export class Backups {
     if (leads) this.renewBootableEntry(progress);
     const recentlySeen = this.ports.peers.recentlyActive(now, core.electionTimeoutMinMs);
     const unlogged = roster.unlogged.isPossible || this.options.bypassesLog === true;
-    const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, recentlySeen, plan };
+    const facts = { now, view, leads, wanted, committed, unlogged, progress, recentlySeen, plan };
     const lackInput = this.ports.lackInput();
     this.step({
       type: 'tick',
       ...facts,
+      peers: peers.map((peer) => ({ ...peer, repairableSince: this.repairableSince(peer) })),
       lackInput,
       durable: this.durable(peers),
       sessions: transfer.sessions,
@@ -204,6 +214,12 @@ export class Backups {
     this.logRequired = required;
   }
 
+  /** Must be called after the sessions' tick, which may start one. */
+  private repairableSince(peer: PeerFacts): Op {
+    const isFree = peer.reachable && !peer.reserved && peer.passive !== true && peer.blocked !== true;
+    return isFree && this.kinds.staysActive(peer) ? this.ports.transfer.repairs.grantTo(peer.node) : 0;
+  }
+
   private sizeWindowsFor(hosts: readonly RankedMember[]): void {
     const wide = hosts.every(({ node }) => this.ports.protocolOf(node) >= wideWindowProtocol);
     if (wide !== this.hasWideWindows) this.ports.plane.allowWideWindows(wide);
@@ -214,6 +230,7 @@ export class Backups {
     const { plane, transfer, roster, log } = this.ports;
     switch (effect.type) {
       case 'rule':
+        if (effect.relied.some(({ repairable }) => repairable)) this.ports.queue.grantsRepairs();
         return plane.releaseOutput(effect.view, effect.number, effect.alone, effect.relied);
       case 'propose': {
         const { members } = effect.entry;

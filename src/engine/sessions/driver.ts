@@ -7,6 +7,7 @@ import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { SessionQueue } from '../../backups/session-queue.js';
 import type { TransferOpen, TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
+import type { RepairEvent } from '../../ports/stream.js';
 import type { SourceStatus } from '../../transfer/resync-source.js';
 import type { Cause } from '../../backups/types.js';
 import type { TargetStatus } from '../../transfer/resync-target.js';
@@ -32,6 +33,7 @@ import type { SessionKind } from '../../wire/session-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import { machineOf } from '../vm/guest-queue.js';
 import { LastSyncSteps, sizesOf } from './last-sync-steps.js';
+import { Repairs } from './repairs.js';
 import { ResyncSourceSteps } from './resync-source-steps.js';
 import { ResyncTargetSteps } from './resync-target-steps.js';
 import { findingsOf, VerifySteps } from './verify-steps.js';
@@ -44,6 +46,7 @@ export class SessionDriver implements SessionContext {
   readonly options: StateTransferOptions;
   readonly turns: PauseTurns;
   readonly target: ResyncTargetSteps;
+  readonly repairs: Repairs;
   private readonly source: ResyncSourceSteps;
   private readonly verification: VerifySteps;
   /** null: this member has no disks. */
@@ -69,6 +72,19 @@ export class SessionDriver implements SessionContext {
     const ramBytes = (): number => guest?.ramBytes ?? 0;
     const machine = (kind: SessionKind): string | null =>
       guest && (kind === 'verify' ? options.machine : machineOf(options.machine, guest));
+    this.repairs = new Repairs({
+      ...ports,
+      machine: () => machine('resync'),
+      isBusyWith: (peer) =>
+        this.exclusive !== null ||
+        this.cores.target.sessions.length > 0 ||
+        this.cores.source.sessions.some((one) => one.peer === peer),
+      mayOverwrite: (peer) => {
+        const { canBeSource, suspected = false, spared = [] } = this.cores.source.facts;
+        return canBeSource && !suspected && !spared.includes(peer);
+      },
+      isStalled: () => this.target.stalled,
+    });
     const source = new TransferSource(options.core, {
       key: options.key,
       machine: (kind) => machine(kind) ?? '',
@@ -244,6 +260,7 @@ export class SessionDriver implements SessionContext {
       differing,
     });
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
+    this.endRepair();
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
     // The work resumes the guest, so a passive guest must first load its checkpoint, or be stopped.
@@ -256,7 +273,8 @@ export class SessionDriver implements SessionContext {
     const message = decodeSessionMail(bytes);
     const now = this.ports.now();
     if (message === null) return this.ports.log('warn', 'malformed control message', { from });
-    // A passive guest is activated first. The source repeats its request.
+    // The source repeats its request. It ends a repair by itself, and a passive guest is activated first.
+    if (message.type === 'verify' && (this.repairs.isPausing || this.ports.keeper.isRepaired)) return;
     if (message.type === 'verify' && this.ports.keeper.has('passive'))
       return this.activate('it is to be verified');
     this.dispatch({ type: 'mail', now, from, message });
@@ -277,16 +295,19 @@ export class SessionDriver implements SessionContext {
   onPlaneEvent(event: TransferPlaneEvent): void {
     // The data plane has lost track of the dirty pages, so no resync can start from an earlier checkpoint.
     if (event.type === 'transfer-failed' && event.code === 'PAGE_SET') this.ports.queue.bases.clear();
-    for (const steps of [this.lastSync, this.source, this.target]) steps?.observe(event);
+    for (const steps of [this.lastSync, this.target]) steps?.observe(event);
     const answer = answerOf(event);
     if (answer !== null) this.answer(event.session, answer);
   }
 
+  onRepairEvent(event: RepairEvent): void {
+    this.repairs.onEvent(event);
+    this.endRepair();
+  }
+
   /** Whether a session has paused the local guest, or is about to. */
   get pauses(): boolean {
-    const paused = this.sessions.some(({ phase }) =>
-      ['pausing', 'final', 'sending', 'resuming'].includes(phase),
-    );
+    const paused = this.repairs.isPausing || this.sessions.some(({ phase }) => phase === 'pausing');
     return paused || this.receiving !== null || this.verifies;
   }
 
@@ -364,6 +385,11 @@ export class SessionDriver implements SessionContext {
     });
   }
 
+  /** Also at each tick, since an activation may fail, or have to wait for a resync that is then aborted. */
+  private endRepair(): void {
+    if (this.repairs.isOver) this.activate('its repair is over');
+  }
+
   private dispatch(event: SessionEvent): void {
     this.step(this.cores.source, event);
     this.step(this.cores.target, event);
@@ -381,7 +407,7 @@ export class SessionDriver implements SessionContext {
     const { session } = effect;
     if (effect.type === 'open')
       assert(this.exclusive !== 'running', 'no session opens while the disks change');
-    if (effect.type === 'pause' && effect.role === 'source')
+    if ((effect.type === 'pause' || effect.type === 'capture') && effect.role === 'source')
       assert(this.turns.has(session), 'one session at a time pauses the guest');
     switch (effect.type) {
       case 'send':
@@ -413,7 +439,6 @@ export class SessionDriver implements SessionContext {
  */
 function answerOf(event: TransferPlaneEvent): Answer | null {
   switch (event.type) {
-    case 'transfer-settled':
     case 'transfer-installed':
       return null;
     case 'transfer-round':

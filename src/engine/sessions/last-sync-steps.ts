@@ -97,7 +97,7 @@ export class LastSyncSteps {
     } catch (error) {
       return this.driver.answer(session, { type: 'failed', why: messageOf(error) });
     }
-    this.ports.plane.transferSend(session, state, false);
+    this.ports.plane.transferSend(session, state);
   }
 
   private async apply(session: SessionId): Promise<void> {

@@ -49,8 +49,10 @@ export class PassiveGuest {
     const { keeper, queue } = this.ports;
     const began = this.ports.now();
     if (!this.isPassive()) return;
+    const { isRepaired } = keeper;
     const { op, at } = await queue.stream.saveDevices();
-    const refusal = at !== null && this.isPassive() ? await refusalOfLoad(guest, this.stateFile) : null;
+    const loads = at !== null && this.isPassive();
+    const refusal = loads ? await refusalOfLoad(guest, this.stateFile, isRepaired) : null;
     if (!this.isPassive()) return;
     if (refusal !== null)
       return keeper.end({
@@ -60,15 +62,17 @@ export class PassiveGuest {
     await queue.stream.activate();
     if (!this.isPassive()) return;
     keeper.set('resume-failed', false);
+    // A guest whose repair has brought no checkpoint continues with its own clock.
+    const capturedAt = at ?? (isRepaired ? null : this.joinedAt);
     await guest
-      .resume(this.ports.now() - (at ?? this.joinedAt) + bounds.guestClockAheadMs)
+      .resume(capturedAt === null ? undefined : this.ports.now() - capturedAt + bounds.guestClockAheadMs)
       .catch((error: unknown) => {
         this.ports.log('warn', `the activated guest does not resume: ${messageOf(error)}`);
         keeper.resumeFailed();
       });
     if (!this.isPassive()) return;
     keeper.send({ type: 'activated', op });
-    this.ports.log('info', 'the passive guest is activated', {
+    this.ports.log(isRepaired ? 'debug' : 'info', 'the passive guest is activated', {
       why,
       op,
       ms: Math.round(this.ports.now() - began),
@@ -92,10 +96,13 @@ export class PassiveGuest {
   }
 }
 
-/** Returns why QEMU finds the device state invalid; null: it is loaded. Any other failure rejects. */
-async function refusalOfLoad(guest: GuestRunner, stateFile: string): Promise<string | null> {
+/**
+ * Returns why QEMU finds the device state invalid; null: it is loaded. Any other failure rejects. `hasRun`:
+ * the NIC rings hold frames of the guest that the checkpoint replaces.
+ */
+async function refusalOfLoad(guest: GuestRunner, stateFile: string, hasRun: boolean): Promise<string | null> {
   try {
-    await guest.loadState(stateFile);
+    await Promise.all([hasRun ? guest.restartRings() : null, guest.loadState(stateFile)]);
     return null;
   } catch (error) {
     if (asFalconError(error).code === 'GUEST_STATE_INVALID') return messageOf(error);

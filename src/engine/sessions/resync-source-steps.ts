@@ -1,12 +1,10 @@
 /** Carries out the steps of a resync's source (src/transfer/resync-source.ts). */
-import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { assert } from '../../lib/assert.js';
-import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { Milliseconds } from '../../consensus/types.js';
+import { messageOf } from '../../lib/errors.js';
+import type { GuestRunner } from '../../ports/guest.js';
 import { extentsOfSlice } from '../../transfer/repair-slices.js';
-import type { Answer, EffectOf, ResyncSourceStep, TransferRecord } from '../../transfer/types.js';
+import type { EffectOf, ResyncSourceStep, TransferRecord } from '../../transfer/types.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
-import type { Op } from '../../wire/viewstamp.js';
-import type { Freeze } from '../vm/guest-queue.js';
 import type { SessionContext, SessionPorts } from './session-context.js';
 import { logTransfer, TransferWaiters } from './transfer-waiters.js';
 
@@ -17,20 +15,21 @@ export function branchIdOf(random: Uint8Array): number {
   return Buffer.from(random).readUIntLE(0, branchIdBytes);
 }
 
+type CaptureStep = EffectOf<Extract<ResyncSourceStep, { type: 'capture' }>>;
+
 export class ResyncSourceSteps {
   /** The records of finished resyncs, newest last. */
   readonly records: TransferRecord[] = [];
   readonly waiters: TransferWaiters;
   private readonly driver: SessionContext;
   private readonly ports: SessionPorts;
-  /** The pending results of the last pause that a session requested. */
-  private freeze: Freeze | null = null;
-  /** When that pause was requested. */
-  private pausedAt: Milliseconds = 0;
-  /** The session whose checkpoint is being sent; null once all of its pages have been sent. */
-  private sending: { readonly session: SessionId; readonly peer: NodeId } | null = null;
-  private dropped: Promise<void> = Promise.resolve();
-  private settling: { readonly session: SessionId; readonly resolve: () => void } | null = null;
+  /** The session whose checkpoint is being taken, and when that was requested. */
+  private capturing: {
+    readonly session: SessionId;
+    readonly at: Milliseconds;
+    readonly finish: () => void;
+  } | null = null;
+  private stopped = false;
 
   constructor(driver: SessionContext, ports: SessionPorts) {
     this.driver = driver;
@@ -40,13 +39,9 @@ export class ResyncSourceSteps {
 
   /** Releases all waiters, because the data plane will send no more answers. */
   stop(): void {
-    this.settling?.resolve();
+    this.stopped = true;
+    this.capturing?.finish();
     this.waiters.dismiss();
-  }
-
-  observe({ type, session }: TransferPlaneEvent): void {
-    if (type === 'transfer-settled' && this.settling?.session === session) this.settling.resolve();
-    if (type === 'transfer-sent' && this.sending?.session === session) this.sending = null;
   }
 
   carryOut(effect: EffectOf<ResyncSourceStep>): void {
@@ -70,87 +65,87 @@ export class ResyncSourceSteps {
         this.ports.log('info', 'the guest is throttled for a resync', { percent: effect.percent });
         return queue.enqueue((guest) => guest.throttle(effect.percent));
       case 'collect':
-        return this.driver.withGuest(session, async (guest) => {
-          const asked = this.freeze?.session === session ? this.freeze.collected : null;
-          return { type: 'collected', pages: await (asked ?? queue.collect(guest, session)) };
-        });
-      case 'pause':
-        return this.driver.withGuest(session, async (guest) => {
-          this.pausedAt = this.ports.now();
-          this.freeze = queue.freeze(guest, session, this.driver.options.files.state);
-          await this.freeze.paused;
-          return { type: 'paused' };
-        });
-      case 'save':
-        return this.driver.withGuest(session, () => this.save(session));
+        return this.driver.withGuest(session, async (guest) => ({
+          type: 'collected',
+          pages: await queue.collect(guest, session),
+        }));
+      case 'capture':
+        return this.driver.withGuest(session, (guest) => this.capture(guest, effect));
       case 'send-state':
-        return this.sendState(effect);
-      case 'resume':
-        return this.resume(session);
+        return this.sendState(session);
       case 'record':
         return this.onFinished(effect.record);
     }
   }
 
-  private async save(session: SessionId): Promise<Answer> {
-    assert(this.freeze?.session === session, 'a state is saved of a guest that stands still');
-    await this.freeze.saved;
-    const { generations } = this.ports.queue;
-    const common = this.driver.sessions.find((one) => one.session === session)?.generation ?? null;
-    if (generations !== null && common !== null) {
-      generations.advance(branchIdOf(this.driver.options.key()));
-      this.ports.queue.durable?.reportedUntil(this.pausedAt);
-      this.ports.disks?.files.attach(this.driver.options.files.state, generations.export(common));
-    }
-    return { type: 'saved' };
-  }
-
-  private sendState({ session, peer, op }: EffectOf<{ readonly op: Op }>): void {
-    const { plane, queue } = this.ports;
-    const passive = this.driver.sessions.some((one) => one.session === session && one.passive);
-    queue.bases.set(peer, op);
-    queue.recordCheckpoint(peer);
-    if (passive) queue.stream.begins();
-    this.sending = { session, peer };
-    this.ports.captures({ session, peer, op, passive });
-    plane.transferSend(session, this.driver.options.files.state, passive);
-  }
-
-  private resume(session: SessionId): void {
-    const { plane, queue, keeper } = this.ports;
-    this.dropUnsentCheckpoint(session);
-    this.driver.withGuest(session, async (guest) => {
-      await this.dropped;
-      const resumed = keeper.runs ? queue.resume(guest) : null;
-      // Input need not wait for QEMU's reply: the frames are then ready when the guest resumes.
-      plane.transferRelease(session);
-      await resumed;
-      this.driver.turns.end(session);
-      return { type: 'resumed' };
-    });
-  }
-
   /**
-   * Drops the connection if the guest is to resume before its last pages and its state have been sent. The
-   * fabric could otherwise read a page after the guest has changed it, which would make the checkpoint
-   * inconsistent. The target would not notice: it applies a complete checkpoint without asking the source.
+   * Occupies the guest's queue until the checkpoint is taken, because no collection of the dirty log may
+   * overlap it. A guest that takes no checkpoints is paused for that time.
    */
-  private dropUnsentCheckpoint(session: SessionId): void {
-    const { sending } = this;
-    if (sending?.session !== session) return;
-    this.sending = null;
-    this.ports.dropConnection(sending.peer, 'the guest resumed before its pages were sent');
-    // The resume must wait for the drop: QEMU reacts quickly, while the data plane may be waiting for a CPU.
-    this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
-    this.ports.plane.transferSettle(session);
+  private async capture(guest: GuestRunner, step: CaptureStep): Promise<null> {
+    const { plane, queue, keeper } = this.ports;
+    const paused = !plane.progress().stream.takesCheckpoints;
+    const at = this.ports.now();
+    try {
+      if (paused) {
+        const freeze = queue.freeze(guest, step.session, this.driver.options.files.state);
+        await Promise.all([freeze.paused, freeze.collected, freeze.saved]);
+      }
+      await new Promise<void>((finish) => this.requestCheckpoint(step, paused, { at, finish }));
+    } finally {
+      this.capturing = null;
+      const resumed = paused && keeper.runs ? queue.resume(guest) : null;
+      plane.transferRelease(step.session);
+      await resumed;
+    }
+    this.driver.turns.end(step.session);
+    return null;
+  }
+
+  private requestCheckpoint(
+    { session, peer, op, round }: CaptureStep,
+    paused: boolean,
+    waiter: { readonly at: Milliseconds; readonly finish: () => void },
+  ): void {
+    const { plane, queue } = this.ports;
+    const passive = this.driver.sessions.find((one) => one.session === session)?.passive;
+    if (passive === undefined || this.stopped) return waiter.finish();
+    this.capturing = { session, ...waiter };
+    queue.bases.set(peer, op);
+    queue.stream.begins();
+    this.driver.repairs.synced(peer);
+    this.ports.captures({ session, peer, op, passive });
+    plane.transferCapture(session, round, passive, paused);
+  }
+
+  /** Must run before any later event of the data plane, which may report later writes to the disks. */
+  private sendState(session: SessionId): void {
+    const { plane, queue, disks } = this.ports;
+    const { state } = this.driver.options.files;
+    const status = this.driver.sessions.find((one) => one.session === session);
+    const { capturing } = this;
+    if (capturing?.session !== session || status === undefined) return;
+    capturing.finish();
+    queue.recordCheckpoint(status.peer);
+    try {
+      if (queue.generations !== null && status.generation !== null) {
+        queue.generations.advance(branchIdOf(this.driver.options.key()));
+        queue.durable?.reportedUntil(capturing.at);
+        disks?.files.attach(state, queue.generations.export(status.generation));
+      }
+    } catch (error) {
+      return this.driver.answer(session, { type: 'failed', why: messageOf(error) });
+    }
+    plane.transferSend(session, state);
   }
 
   private onFinished(record: TransferRecord): void {
+    if (this.capturing?.session === record.session) this.capturing.finish();
     this.records.push(record);
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     if (record.continues !== true) this.waiters.notify(record);
     if (record.ok) this.ports.resynced(record);
-    // Dirty tracking restarts only when the guest pauses at the `vm-sync` log entry, so an earlier failure
+    // Dirty tracking restarts only with the checkpoint at the `vm-sync` log entry, so an earlier failure
     // leaves the last checkpoint shared with the peer valid.
     else if (record.op !== 0) {
       this.ports.queue.bases.delete(record.peer);

@@ -121,7 +121,7 @@ export class ResyncTargetSteps {
 
   guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
     const { keeper } = this.ports;
-    if (this.passive.activating || this.stalled) return 'busy';
+    if (this.passive.activating || this.driver.repairs.isPausing || this.stalled) return 'busy';
     switch (keeper.state.phase) {
       case 'quarantined':
         return 'frozen';
@@ -258,6 +258,7 @@ export class ResyncTargetSteps {
     else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
     if (this.driver.isCurrent(status.id)) {
       queue.bases.set(status.peer, op);
+      this.driver.repairs.synced(status.peer);
       keeper.send({ type: 'checkpoint-loaded', op, bootOp, passive });
     }
     return { type: 'loaded' };

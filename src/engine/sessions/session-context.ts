@@ -12,16 +12,17 @@ import type { DiskRecord } from '../vm/disk-record.js';
 import type { GuestKeeper } from '../vm/guest-keeper.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PauseTurns } from './pause-turns.js';
+import type { Repairs } from './repairs.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
 export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' | 'log' | 'activity'> {
   readonly plane: Pick<
     DataPlane,
-    Extract<keyof DataPlane, `transfer${string}`> | 'progress' | 'sendMail' | 'streamDrop'
+    Extract<keyof DataPlane, `transfer${string}`> | 'repairRefuse' | 'progress' | 'sendMail' | 'streamDrop'
   >;
   readonly keeper: Pick<
     GuestKeeper,
-    'state' | 'runs' | 'has' | 'send' | 'set' | 'end' | 'resumeFailed' | 'callbacks'
+    'state' | 'mark' | 'runs' | 'isRepaired' | 'has' | 'send' | 'set' | 'end' | 'resumeFailed' | 'callbacks'
   >;
   readonly queue: Pick<
     GuestQueue,
@@ -54,8 +55,6 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
     | 'endApply'
     | 'markInSync'
   > | null;
-  /** Drops the connection to the peer and requests a new one, so that pending writes to it are never sent. */
-  dropConnection(peer: NodeId, why: string): void;
   /** Whether a resync that begins now should leave the peer passive. */
   wantsPassive(peer: PeerFacts): boolean;
   primary(): NodeId | null;
@@ -74,6 +73,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
 export interface SessionContext {
   readonly options: StateTransferOptions;
   readonly turns: PauseTurns;
+  readonly repairs: Pick<Repairs, 'synced' | 'isPausing'>;
   /** The resyncs of which this replica is the source (`sessions`), and the one it receives (`receiving`). */
   readonly sessions: readonly SourceStatus[];
   readonly receiving: TargetStatus | null;

@@ -10,7 +10,7 @@ import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 
 export interface CheckpointTestPorts extends Pick<EnginePorts, 'log'> {
-  readonly keeper: Pick<GuestKeeper, 'has' | 'summary'>;
+  readonly keeper: Pick<GuestKeeper, 'isRepaired' | 'has' | 'summary'>;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'stream'>;
   /**
    * Whether a resync is replacing the guest. It uses the same state file, and ends with a load of its own.
@@ -49,7 +49,8 @@ export class CheckpointTest {
   }
 
   private isPossible(): boolean {
-    return this.ports.keeper.has('passive') && !this.ports.isResyncing();
+    const { keeper } = this.ports;
+    return keeper.has('passive') && !keeper.isRepaired && !this.ports.isResyncing();
   }
 
   /**

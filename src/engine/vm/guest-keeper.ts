@@ -79,6 +79,11 @@ export class GuestKeeper {
     return this.state.phase === 'running';
   }
 
+  /** Whether the guest is passive only for a repair. */
+  get isRepaired(): boolean {
+    return this.core.isRepaired;
+  }
+
   /** Whether the guest is quarantined, and its memory has not been dumped. */
   get keepsMemory(): boolean {
     return this.state.phase === 'quarantined' && !this.state.dumped;

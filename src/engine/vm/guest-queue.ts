@@ -27,8 +27,11 @@ export interface Freeze {
 }
 
 export interface QueuePorts extends Pick<EnginePorts, 'guest' | 'disks' | 'log'> {
-  readonly plane: Pick<DataPlane, 'progress' | 'transferCollected' | 'transferForget' | 'transferRebase'> &
-    Omit<StreamCommands, 'streamDrop' | 'streamCover'>;
+  readonly plane: Pick<
+    DataPlane,
+    'progress' | `transfer${'Collecting' | 'Collected' | 'Forget' | 'Rebase'}`
+  > &
+    Omit<StreamCommands, 'streamDrop' | 'streamCover' | 'repairRefuse'>;
   /** Called when the guest cannot be resumed. */
   stuck(): void;
 }
@@ -53,6 +56,7 @@ export class GuestQueue {
   private readonly dirtyPath: TransferFiles['dirty'];
   private readonly replicated: () => boolean;
   private logging = false;
+  private hasGranted = false;
   private collections = 0;
   private finished = 0;
   /** The total of dirty pages in all collections, and each peer's `allChanged` at its last checkpoint. */
@@ -110,6 +114,7 @@ export class GuestQueue {
    */
   forgetBases(): void {
     this.bases.clear();
+    this.hasGranted = false;
     this.ports.plane.transferForget(null);
   }
 
@@ -117,6 +122,11 @@ export class GuestQueue {
   rebase(peer: NodeId, epoch: number): void {
     this.bases.delete(peer);
     this.ports.plane.transferRebase(peer, epoch);
+  }
+
+  /** Called before the data plane is allowed to repair a backup from the local guest. */
+  grantsRepairs(): void {
+    this.hasGranted = true;
   }
 
   /** Ends the hypervisor ahead of the queued commands, which would wait for ever if it hangs. */
@@ -203,6 +213,9 @@ export class GuestQueue {
         this.logging = true;
         return 0;
       }
+      this.ports.plane.transferCollecting();
+      // A repair must learn of the collection before QEMU makes it.
+      if (this.hasGranted) await this.stream.flush();
       const { file, pages } = await this.takeLog(guest);
       this.changed += pages;
       this.ports.plane.transferCollected(session, file);

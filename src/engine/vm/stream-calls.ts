@@ -6,7 +6,7 @@ import { assert } from '../../lib/assert.js';
 import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
 export class StreamCalls {
-  private readonly plane: Omit<StreamCommands, 'streamDrop' | 'streamCover'>;
+  private readonly plane: Omit<StreamCommands, 'streamDrop' | 'streamCover' | 'repairRefuse'>;
   private resolve: ((answer: EpochSettled) => void) | null = null;
   private used = false;
 
@@ -14,7 +14,7 @@ export class StreamCalls {
     this.plane = plane;
   }
 
-  /** Called when the local guest becomes the source of a checkpoint stream, or becomes passive. */
+  /** Called before the local guest takes a checkpoint, or becomes passive. */
   begins(): void {
     this.used = true;
   }
@@ -35,6 +35,12 @@ export class StreamCalls {
    */
   async flush(): Promise<void> {
     if (this.used) await this.ask(() => this.plane.streamSettle(false));
+  }
+
+  /** For a guest that is paused, and whose dirty log is collected. Rejects unless it has become passive. */
+  async acceptRepair(): Promise<void> {
+    this.begins();
+    await this.ask(() => this.plane.repairAccept());
   }
 
   saveDevices(): Promise<EpochSettled> {

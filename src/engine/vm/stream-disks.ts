@@ -15,7 +15,7 @@ import type { Peers } from '../members/peers.js';
 import type { EnginePorts } from '../types.js';
 
 export interface StreamDisksPorts extends Pick<EnginePorts, 'log'> {
-  readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
+  readonly plane: Pick<DataPlane, 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary' | 'runs' | 'has'>;
   readonly queue: Pick<GuestQueue, 'generations' | 'durable' | 'stream' | 'collected'>;
   readonly peers: Pick<Peers, 'connected'>;
@@ -79,8 +79,7 @@ export class StreamDisks {
     this.collections = queue.collected;
     if (disturbed || !generations.extend(() => this.ports.branchId())) return;
     const message = encodeAnchor({ ...anchor, lineage: generations.lineage });
-    const { fed } = plane.progress().stream;
-    for (const peer of peers.connected) if (hasMember(fed, peer)) plane.sendMail(peer, message);
+    for (const peer of peers.connected) if (hasMember(anchor.fed, peer)) plane.sendMail(peer, message);
   }
 
   private follow(): void {

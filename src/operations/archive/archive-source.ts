@@ -119,7 +119,7 @@ export async function settledStatus(place: OpenCluster, node: string): Promise<R
 /** A checkpoint writes to the disks behind the snapshot's back. Errors: SourceLostError. */
 export function requireUntouched({ guest: before }: ReplicaStatus, status: ReplicaStatus): void {
   const { node, guest } = status;
-  if (guest.syncOp !== before.syncOp || receives(status))
+  if (guest.syncOp !== before.syncOp || guest.repairs !== before.repairs || receives(status))
     throw new SourceLostError(`${node} received a checkpoint during the backup`);
   if (!hasRunningGuest({ guest }) || guest.epoch !== before.epoch || guest.pid !== before.pid)
     throw new SourceLostError(`the guest of ${node} stopped during the backup`);

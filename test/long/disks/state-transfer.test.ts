@@ -27,7 +27,7 @@ const fillMs = 60_000;
 const touchedBytes = 48 * 2 ** 20;
 const leftBytes = 2 ** 20;
 /** The guest of the source stands still. */
-const stillPhases = ['pausing', 'final', 'sending', 'resuming'];
+const stillPhases = ['pausing'];
 const full = (one: ReplicaStatus): boolean => one.guest.state === 'ready';
 t.setTimeout(300_000);
 

@@ -1,10 +1,9 @@
-/** With active backups and a service whose every reply needs a resync, output does not rely on the backup whose link has turned slow. */
+/** With active backups and a service whose every reply needs a checkpoint, output does not rely on the backup whose link has turned slow. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
 
-import type { SyncRecord } from '../../../src/api/admin/status.js';
 import { inBackground } from '../../support/network-suite/scenario.js';
 import { guestAddress, Site } from '../../support/network-suite/site.js';
 import { writers } from '../../support/network-suite/writers.js';
@@ -31,28 +30,29 @@ void t.test('the link turns slow', { skip: whyNoNamespaces() ?? false, timeout }
   const relay = `process.stdin.pipe(net.connect(8, '${guestAddress}')).pipe(process.stdout)`;
   const client = site.session('client', process.execPath, '-e', relay);
 
-  /** Returns the resyncs that output has waited for to their end. */
-  const serve = async (phase: string): Promise<SyncRecord[]> => {
-    const since = Date.now();
+  /** Returns the in-sync backups after each reply. */
+  const serve = async (phase: string): Promise<string[][]> => {
     const waits: number[] = [];
-    const awaited = new Map<number, SyncRecord>();
+    const inSync: string[][] = [];
     for (let request = 0; request < requests; request++) {
       const began = performance.now();
       await client.request('');
       waits.push(Math.round(performance.now() - began));
-      for (const record of (await cluster.primary()).sync.last)
-        if (record.ok && record.reason === 'asked' && Date.parse(record.at) > since)
-          awaited.set(record.op, record);
+      inSync.push((await cluster.primary()).release.inSync!.filter((node) => node !== primary.node));
     }
     t.comment(`${phase}: replies took ${waits.join(' ')} ms`);
-    return [...awaited.values()];
+    return inSync;
   };
 
-  const slow = (await serve('fast links')).at(-1)!.target;
+  const slow = (await serve('fast links')).at(-1)!.at(-1)!;
   await site.slowDown(await cluster.replica(slow), '20mbit');
-  const peers = (await serve(`${slow} behind 20 Mbit/s`)).map(({ target }) => target);
-  t.ok(peers.length > requests / 2, `output has waited for ${peers.length} resyncs`);
-  t.notOk(peers.includes(slow), 'none of the slow backup, although it had served the last one');
+  const inSync = await serve(`${slow} behind 20 Mbit/s`);
+  t.ok(
+    inSync.every((backups) => backups.some((node) => node !== slow)),
+    'the fast backup has covered each reply',
+  );
+  const awaited = inSync.filter((backups) => backups.includes(slow)).length;
+  t.ok(awaited < requests / 4, `the slow one was in sync after ${awaited} replies`);
   const log = readFileSync(join(cluster.directory, primary.node, 'falcond.log'), 'utf8');
   t.notMatch(log, /"percent":[1-9]/, 'the guest is not throttled');
   t.match(await cluster.primary(), { node: primary.node, protection: { tolerated: 1 } });

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
@@ -28,6 +29,7 @@ class SimGuest {
   // Of all guests of a cluster. A checkpoint's stamp is its place in `taken`, from 1.
   struct History {
     std::vector<State> taken;
+    std::map<uint64_t, size_t> of_sessions;  // stamps, by the op of the vm-sync
     uint32_t not_running = 0, too_large = 0, stalls = 0;
   };
   // How the memory begins.

@@ -62,7 +62,9 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("takeDirty", &Simulation::TakeDirty),
                       InstanceMethod("guestState", &Simulation::GuestState),
                       InstanceMethod("checkpointState", &Simulation::CheckpointState),
+                      InstanceMethod("sessionStamp", &Simulation::SessionStamp),
                       InstanceMethod("checkpointCounts", &Simulation::CheckpointCounts),
+                      InstanceMethod("repairSteps", &Simulation::RepairSteps),
                       InstanceMethod("lastAck", &Simulation::LastAck),
                       InstanceMethod("writeBurst", &Simulation::WriteBurst),
                       InstanceMethod("entries", &Simulation::Entries),
@@ -101,6 +103,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   options.reserve_inbox = false;
   options.trusts_input = from.Get("trustsInput").ToBoolean();
   options.drops_cut_input = from.Get("dropsCutInput").ToBoolean();
+  options.ignores_backups_pages = from.Get("ignoresBackupsPages").ToBoolean();
   options.ignores_flushes = from.Get("ignoresFlushes").ToBoolean();
   if (!from.Get("keepsFlowRecord").ToBoolean()) node.flow_record.clear();
   node.flow_record.resize(FlowRecordBytes(options.flows));
@@ -171,7 +174,10 @@ Napi::Value Simulation::Poll(const Napi::CallbackInfo& info) {
   node.clock.now = static_cast<Nanoseconds>(info[1].ToNumber().DoubleValue());
   node.plane->PollOnce(node.clock.now);
   RouteProbes(&node);
+  const size_t stamps = history_.taken.size();
   if (node.rings != nullptr && !node.hypervisor_hangs) node.guest.Poll(node.clock.now);
+  const Op held = node.plane->stream().parts().port->held_op();
+  if (held != 0 && history_.taken.size() > stamps) history_.of_sessions[held] = stamps + 1;
   if (info[2].As<Napi::Boolean>().Value()) node.wal->Step();
   return Napi::Number::New(info.Env(), static_cast<double>(node.plane->events().size()));
 }

@@ -121,7 +121,9 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   // The checkpoint stream, as test/sim/native-simulation.ts describes them.
   Napi::Value GuestState(const Napi::CallbackInfo& info);
   Napi::Value CheckpointState(const Napi::CallbackInfo& info);
+  Napi::Value SessionStamp(const Napi::CallbackInfo& info);
   Napi::Value CheckpointCounts(const Napi::CallbackInfo& info);
+  Napi::Value RepairSteps(const Napi::CallbackInfo& info);
   Napi::Value LastAck(const Napi::CallbackInfo& info);
   Napi::Value WriteBurst(const Napi::CallbackInfo& info);
   // Gray faults: (node, faults), as test/sim/native-simulation.ts describes them.

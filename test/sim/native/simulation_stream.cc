@@ -57,6 +57,12 @@ Napi::Value Simulation::CheckpointState(const Napi::CallbackInfo& info) {
   return StateObject(info.Env(), history_.taken[stamp - 1]);
 }
 
+Napi::Value Simulation::SessionStamp(const Napi::CallbackInfo& info) {
+  const auto stamp = history_.of_sessions.find(static_cast<Op>(info[0].ToNumber().DoubleValue()));
+  if (stamp == history_.of_sessions.end()) return info.Env().Null();
+  return Napi::Number::New(info.Env(), static_cast<double>(stamp->second));
+}
+
 Napi::Value Simulation::CheckpointCounts(const Napi::CallbackInfo& info) {
   Napi::Object object = Napi::Object::New(info.Env());
   object.Set("epochs", static_cast<double>(history_.taken.size()));
@@ -74,6 +80,17 @@ Napi::Value Simulation::LastAck(const Napi::CallbackInfo& info) {
   Napi::Object object = Napi::Object::New(info.Env());
   object.Set("consumed", static_cast<double>(ack.consumed));
   object.Set("epoch", static_cast<double>(ack.epoch));
+  return object;
+}
+
+Napi::Value Simulation::RepairSteps(const Napi::CallbackInfo& info) {
+  Node& backup = At(info, 1);
+  Napi::Object object = Napi::Object::New(info.Env());
+  for (const auto& source : At(info).plane->sessions().repairs().sources()) {
+    if (source->peer() == backup.options.self)
+      object.Set("source", static_cast<double>(source->step()));
+  }
+  object.Set("target", static_cast<double>(backup.plane->sessions().repairs().target().step()));
   return object;
 }
 
