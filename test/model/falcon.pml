@@ -132,6 +132,21 @@ inline load(b) {
   state[b] = (has(awaited, b) -> in_sync : returning)
 }
 
+/*
+ * A repair needs no log entry, and changes no backup's state. From its checkpoint on, what the old guest says counts no more.
+ * The backup covers output once it holds that checkpoint. It loads it when it continues, or takes over.
+ */
+inline repair(b) {
+  set(resyncing, b); incoming[b] = history[primary];
+  if :: planted(TRUSTS_REPLACED_MARKS) :: else -> clear(streamed, b) fi
+}
+
+inline hold(b) {
+  disk[b] = disk[b] & ~changed(b) | incoming[b] & changed(b);
+  history[b] = incoming[b]; covered[b] = incoming[b]; incoming[b] = 0;
+  set(streamed, b); clear(resyncing, b); clear(keepers, b)
+}
+
 /* An active member whose resync is aborted may continue with the guest that it had. */
 inline abort(b) {
   if
@@ -157,6 +172,8 @@ inline exclude(b) {
   act(is_backup(i) && state[i] == out && has(up & guests, i) && may_resume(i), "resume", i, resume(i)) \
   act(is_backup(i) && has(up, i) && leads, "capture", i, capture(i)) \
   act(is_backup(i) && has(up & resyncing, i), "load", i, load(i)) \
+  act(is_backup(i) && is_member(i) && open && has(up & guests & ~resyncing, i), "repair", i, repair(i)) \
+  act(is_backup(i) && is_member(i) && has(up & guests & resyncing, i), "hold", i, hold(i)) \
   act(is_backup(i) && has(resyncing | streamed, i), "abort", i, abort(i)) \
   act(state[i] == in_sync, "lag", i, state[i] = leaving) \
   act(state[i] == leaving, "recover", i, state[i] = in_sync) \

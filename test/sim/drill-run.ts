@@ -18,6 +18,7 @@ import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
 import { pathFault, pathFaultNames } from './path-faults.js';
 import type { PathFault } from './path-faults.js';
+import { repairSteps } from './repair-steps.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
 import { deployment, isDeploymentSeed, limits } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
@@ -56,6 +57,7 @@ export interface DrillPlan {
 
 export interface DrillResult extends CheckpointCounts {
   readonly activations: number;
+  readonly repairs: number;
   readonly adoptions: number;
   readonly records: number;
   readonly checkpoints: number;
@@ -133,6 +135,13 @@ function shutdownEpisodes(seed: number): Episode[] {
   return [{ rebootDuring: random.pick(withRunningDaemons), afterMs: random.below(200) / 2 }];
 }
 
+/** As `sharedEpisodes`. */
+function repairEpisodes(seed: number, { backups, release }: WorldOptions): Episode[] {
+  const random = new Random(seed + 16_000_057);
+  if (backups !== 'active' || release !== 'compared' || random.chance(0.5)) return [];
+  return [{ step: random.pick(repairSteps), victim: random.pick(victims) }];
+}
+
 /** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   return drawnPlan(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
@@ -146,7 +155,7 @@ export function drawnPlan(
 ): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15) || fixed.witness === true;
-  const plan: DrillPlan = {
+  const drawn: DrillPlan = {
     world: {
       members: random.chance(0.8) ? 3 : 5,
       seed,
@@ -170,6 +179,7 @@ export function drawnPlan(
       ...shutdownEpisodes(seed),
     ],
   };
+  const plan = { ...drawn, episodes: [...drawn.episodes, ...repairEpisodes(seed, drawn.world)] };
   const steps = streamSteps.filter(
     ({ world }) =>
       world.backups === (plan.world.backups ?? 'passive') && (world.members ?? 0) <= plan.world.members,
@@ -275,6 +285,7 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
     return {
       ...world.sim.checkpointCounts(),
       activations: drill.checkers.passive.activations,
+      repairs: drill.checkers.passive.repairs,
       adoptions: drill.checkers.adoptions,
       records: ledger.acknowledged.size,
       checkpoints: drill.checkers.copies,

@@ -1,8 +1,11 @@
-// What a backup receives of a guest: epochs, packed pages, and the state of its connections.
+// What a backup receives of a guest: epochs, packed pages, and the state of its connections. Also
+// the report with which it begins a repair.
 #include "append_pages.h"
 #include "fuzz/table.h"
+#include "pages/device_state.h"
 #include "pages/packed_pages.h"
 #include "plane/port/port_state.h"
+#include "plane/repair/repair_messages.h"
 #include "plane/stream/epoch.h"
 #include "vm/flows/state/flow_format.h"
 #include "vm/flows/state/flow_mirror.h"
@@ -15,7 +18,16 @@ constexpr GuestShape kShape{.ram_pages = 4, .pages = 6};
 constexpr uint64_t kMirrorBytesMax = 4 << 20;
 constexpr uint32_t kMirrorSlotsMax = 1024;
 
-enum class Step : uint8_t { kEpoch, kEncode, kPacked, kFlowState, kFlowDelta, kCount };
+enum class Step : uint8_t {
+  kEpoch,
+  kEncode,
+  kPacked,
+  kFlowState,
+  kFlowDelta,
+  kReport,
+  kDevices,
+  kCount
+};
 
 void ReceiveEpoch(Input& input) {
   const Bytes bytes = input.Chunk();
@@ -34,6 +46,20 @@ void ReceiveEpoch(Input& input) {
   Bytes again;
   state.AppendTo(&again);
   FALCON_CHECK(std::ranges::equal(again, epoch.port_state));
+}
+
+void ReceiveReport(Input& input) {
+  std::optional<RepairReport> report;
+  if (!ParseRepairReport(input.Chunk(), kShape.pages, kShape.pages, &report).ok() || !report)
+    return;
+  for (const ReportedPage& reported : report->pages) FALCON_CHECK(reported.page < kShape.pages);
+}
+
+void ShortenDevices(Input& input) {
+  const Bytes state = input.Chunk();
+  const Bytes shorter = WithoutZeroPages(state);
+  FALCON_CHECK(shorter.size() <= state.size());
+  FALCON_CHECK(std::ranges::equal(DeviceListOf(shorter), DeviceListOf(state)));
 }
 
 Bytes EpochOf(const Bytes& port_state, const Bytes& pages) {
@@ -82,6 +108,10 @@ class Backup {
         return Encode(input);
       case Step::kPacked:
         return Unpack(input);
+      case Step::kReport:
+        return ReceiveReport(input);
+      case Step::kDevices:
+        return ShortenDevices(input);
       case Step::kFlowState:
         return Load(TakeRecord(input, kFlowStateEnvelope));
       default:
@@ -175,6 +205,8 @@ Seed Pages() {
   Seed seed;
   seed.Put(true).Put(Step::kEpoch).Chunk(EpochOf(port_state, pages));
   seed.Put(Step::kPacked).Chunk(packer.packed());
+  const RepairReportHeader report{.pages = 1, .op = 0, .devices_epoch = 0, .key = {}};
+  seed.Put(Step::kReport).Chunk(Seed().Put(report).Put(ReportedPage{2, {}}).bytes());
   for (const uint16_t at : {uint16_t{4090}, uint16_t{100}})
     seed.Put(Step::kEncode).Put(at).Chunk(sim::Text("across two pages"));
   return seed;
