@@ -280,35 +280,14 @@ async function digests(): Promise<Digests> {
 function table(rows: readonly Row[]): string[] {
   const head = [
     ...['what', 'load s', 'rounds', 'pages', 'equal', 'found', 'sent', 'parts', 'KiB', 'of dirty'],
-    ...[
-      'digest',
-      'wait',
-      'refine',
-      'move',
-      'all',
-      'pause',
-      'stop',
-      'collect',
-      'round',
-      'save',
-      'send',
-      'resume',
-    ],
+    ...['digest', 'wait', 'refine', 'move', 'all', 'pause'],
     ...['gap', 'before', 'reply', 'beyond ms'],
   ];
   const lines = rows.map(({ what, loadS, record: r, dirtyBytes, client }) => [
     ...[what + (r.based ? '' : '*'), loadS, r.rounds, r.pages, percent(r.equal, r.pages)],
     ...[r.found, r.sent, r.partial],
     ...[Math.round(moved(r) / 1024), percent(moved(r), dirtyBytes)],
-    ...[
-      r.digestMs,
-      r.waitMs,
-      r.refineMs,
-      r.moveMs,
-      r.durationMs,
-      r.pauseMs,
-      ...Object.values(r.pauseParts),
-    ].map(tenth),
+    ...[r.digestMs, r.waitMs, r.refineMs, r.moveMs, r.durationMs, r.pauseMs].map(tenth),
     ...(client === null
       ? ['-', '-', '-', '-']
       : [client.gap, client.quiet, client.reply, beyond(client, r)].map(tenth)),

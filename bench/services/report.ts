@@ -1,5 +1,6 @@
 /** The results as tables and as JSON. */
 import { aligned } from '../../src/cli/columns.js';
+import type { RepairTotals } from '../../src/lib/stream-totals.js';
 import { roles, threads } from './cpu.js';
 import type { Run } from './measure.js';
 import { describe, medianOf, summarize, summarizeOutages } from './results.js';
@@ -59,6 +60,26 @@ function replicationRow(result: LoadResult): Row {
   };
 }
 
+/** Over all runs. */
+function repairRows(result: LoadResult): Row[] {
+  const all = result.runs.this.flatMap(({ cluster }) => cluster ?? []);
+  const total = (figure: keyof RepairTotals): number => sum(all.map(({ repairs }) => repairs?.[figure] ?? 0));
+  const count = total('count');
+  if (count === 0) return [];
+  return [
+    {
+      load: nameOf(result),
+      'repairs/s': fixed(count / sum(all.map(({ seconds }) => seconds)), 1),
+      pages: fixed(total('pages') / count),
+      'equal %': fixed((100 * total('equal')) / total('pages')),
+      kB: fixed(total('bytes') / count / 1000),
+      'report ms': fixed(total('reportMs') / count, 1),
+      'capture ms': fixed(total('captureMs') / count, 1),
+      'send ms': fixed(total('sendMs') / count, 1),
+    },
+  ];
+}
+
 function cpuRows(result: LoadResult): Row[] {
   return roles.flatMap((role) => {
     const runs = [...result.runs.plain, ...result.runs.this, ...result.runs.colo];
@@ -79,6 +100,10 @@ function ratioRow(result: LoadResult): Row {
     ratio: fixed(ratio, 2),
     'runs of this': rates(result.runs.this),
     'runs of other': rates(result.runs.other),
+    'other pause ms': fixed(
+      medianOf(result.runs.other, ({ cluster }) => cluster?.checkpoints.pauseMs),
+      2,
+    ),
     'other unprotected': unprotected(result.runs.other),
   };
 }
@@ -118,6 +143,7 @@ export function sectionLines(section: Section): string[] {
     '',
     ...table('Clients', loads.map(clientRow)),
     ...table('Replication (pause, pages and kB are per checkpoint)', loads.map(replicationRow)),
+    ...table('Repairs (means of one)', loads.flatMap(repairRows)),
     ...table('CPU per request, in µs (both backups together)', loads.flatMap(cpuRows)),
     ...table('Against the other build', loads.filter(({ runs }) => runs.other.length > 0).map(ratioRow)),
     ...table('Against QEMU COLO', loads.filter(({ runs }) => runs.colo.length > 0).map(coloRow)),

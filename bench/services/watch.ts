@@ -5,7 +5,7 @@ import { verdictOf } from '../../src/api/admin/protection.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
-import type { StreamTotals } from '../../src/lib/stream-totals.js';
+import type { RepairTotals, StreamTotals } from '../../src/lib/stream-totals.js';
 import { limits } from './constants.js';
 
 /** The rate of checkpoints, and the means of one. */
@@ -27,6 +27,8 @@ export interface ClusterFigures {
   readonly modes: readonly string[];
   readonly reason: string | null;
   readonly checkpoints: Checkpoints;
+  /** Of those during the load; null: the build has none. */
+  readonly repairs: RepairTotals | null;
 }
 
 export interface Watched {
@@ -53,7 +55,7 @@ export function primaryAmong(replicas: readonly ReplicaStatus[]): ReplicaStatus 
   return primary;
 }
 
-/** Active backups get their checkpoints by resync, and status lists the last few of those. */
+/** Status lists the last few. */
 function resyncsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[]): StreamTotals[] {
   const records = samples.flatMap(({ sync }) => sync.last).filter(({ ok, op }) => ok && op > first.lastOp);
   const distinct = new Map(records.map((record) => [record.op, record]));
@@ -81,6 +83,14 @@ function checkpointsAfter(
     bytes: grown('bytes') / count,
     pages: grown('pages') / count,
   };
+}
+
+function repairsBetween(first: ReplicaStatus, last: ReplicaStatus): RepairTotals | null {
+  const [before, after] = [first.backups?.repairs, last.backups?.repairs];
+  if (before === undefined || after === undefined) return null;
+  const grown = { ...after };
+  for (const total of Object.keys(grown) as (keyof RepairTotals)[]) grown[total] -= before[total];
+  return grown;
 }
 
 function writtenBytes(replicas: readonly ReplicaStatus[]): number {
@@ -138,6 +148,7 @@ export async function watchCluster<T>(
     unprotectedEvents: events.length,
     reason: last.backups?.reason ?? null,
     checkpoints: checkpointsAfter(first, [...samples, last], seconds),
+    repairs: repairsBetween(first, last),
   };
   return [result, figures];
 }

@@ -4,13 +4,18 @@ import type { ReplicaStatus } from '../api/admin/status.js';
 
 export function backupsLines({ backups, release }: ReplicaStatus): string[] {
   if (backups === undefined || release.mode === 'immediate') return [];
-  const { mode, passive, stream } = backups;
+  const { mode, passive, stream, repairs } = backups;
   const parts = [`backups are ${mode}: ${reasonOf(backups)}`];
   if (passive.length > 0) parts.push(`passive now: ${passive.join(', ')}`);
   if (passive.length > 0 && stream.epochs > 0) {
     const pause = (stream.pauseMs / stream.epochs).toFixed(1);
     const size = Math.round(stream.bytes / stream.epochs / 1024);
     parts.push(`${stream.epochs} checkpoints, mean pause ${pause} ms, mean size ${size} KiB`);
+  }
+  if (mode === 'active' && repairs !== undefined && repairs.count > 0) {
+    const wait = ((repairs.reportMs + repairs.captureMs + repairs.sendMs) / repairs.count).toFixed(1);
+    const size = Math.round(repairs.bytes / repairs.count / 1024);
+    parts.push(`${repairs.count} repairs, mean time ${wait} ms, mean size ${size} KiB`);
   }
   return [parts.join('; ')];
 }

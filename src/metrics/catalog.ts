@@ -161,7 +161,7 @@ const checkpoints: readonly Metric[] = [
   ),
   counter(
     'falcon_checkpoints_total',
-    'Checkpoints streamed to passive backups.',
+    'Checkpoints streamed to passive backups, or in repairs of active ones.',
     ({ stream }) => stream.epochs,
   ),
   counter(
@@ -175,12 +175,14 @@ const checkpoints: readonly Metric[] = [
     ({ stream }) => stream.pauseMs / 1000,
   ),
   counter(
-    'falcon_resyncs_total',
-    'Resyncs from this replica, and checkpoints for active backups.',
-    ({ totals }) =>
-      totals.sessions.flatMap(({ reason, completed, aborted }) =>
-        byLabel('result', { completed, aborted }, { reason }),
-      ),
+    'falcon_repairs_total',
+    'Repairs of active backups. Primary only.',
+    ({ status }) => status.backups?.repairs?.count,
+  ),
+  counter('falcon_resyncs_total', 'Resyncs from this replica.', ({ totals }) =>
+    totals.sessions.flatMap(({ reason, completed, aborted }) =>
+      byLabel('result', { completed, aborted }, { reason }),
+    ),
   ),
   counter(
     'falcon_resync_bytes_total',

@@ -46,7 +46,7 @@ function sampleOf(node: 0 | 1): MetricsSample {
       peers: [
         { name: 'h2', paths: [{ from: '::1', to: '::2', fabric: 'tcp', state: 'down', roundTripMs: 2 }] },
       ],
-      backups: { passive: ['h2'] },
+      backups: { passive: ['h2'], repairs: { count: 2 } },
       schedule: { state: 'overdue', succeededAt: '2026-03-02T01:00:00Z' },
       detection: { leaseMs: 160, configuredLeaseMs: 40, recentElections: 1 },
       lastTakeover: { detectMs: 60, electMs: 10, catchUpMs: 5, gateMs: 1 },
