@@ -153,7 +153,6 @@ class SessionLane {
   TransferTarget* target_ = nullptr;
   VerifySession* verify_ = nullptr;
   std::unique_ptr<SessionCheckpoint> checkpoint_;  // from Capture until Send
-  bool captured_ = false;
   std::unique_ptr<TransferSession> leaving_;
   std::optional<TransferOptions>
       waiting_;  // a session that begins once that has left, and no backlog is left
@@ -170,7 +169,8 @@ class SessionLane {
   SessionPace pace_;
   bool opening_ = false;  // transfer_: is being prepared
   bool applying_ = false;
-  SessionId rested_ = 0;  // whose guest rests, or did; 0: nobody's
+  bool captured_ = false;  // checkpoint_: has been reported
+  SessionId rested_ = 0;   // whose guest rests, or did; 0: nobody's
   AsideTicket prepared_;
   Status prepare_status_;
   std::unique_ptr<Aside> aside_;

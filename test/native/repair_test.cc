@@ -82,7 +82,8 @@ TEST(the_first_epoch_has_only_what_differs_and_makes_the_guests_equal) {
   const PartHasher hasher(report.header.key);
   PageSet copied(kPages);
   for (const uint64_t page : {1U, 2U, 3U}) {
-    hasher.Update(&backup[page * kPageBytes], report.pages.emplace_back(page).digests);
+    report.pages.push_back({page, {}});
+    hasher.Update(&backup[page * kPageBytes], report.pages.back().digests);
     copied.Set(page);
   }
   const GuestShape shape{.ram_pages = kPages, .pages = kPages};

@@ -20,7 +20,9 @@ bool Repairs::IsPossible() const {
 
 void Repairs::Synced(const TransferOptions& session, Op since) {
   if (!IsPossible() || session.ram_bytes == 0) return;
-  auto synced = std::make_shared<SyncedGuest>(session, since);
+  auto synced = std::make_shared<SyncedGuest>();
+  synced->session = session;
+  synced->since = since;
   // They are the lane's, which gives them back after a while.
   synced->session.parts.reset();
   const bool opened = synced->guest.Open(session).ok();
