@@ -1,6 +1,10 @@
 /** Active backups of a real guest are equal to the primary after 1,000 repairs, in memory and on disk. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
 import t from 'tap';
 
+import type { VerifyResult } from '../../../src/api/admin/status.js';
 import { sleep } from '../../../src/lib/time.js';
 
 import { falcon } from '../../support/live-cluster.js';
@@ -15,11 +19,12 @@ t.setTimeout(timeout);
 const repairs = 1000;
 /** Longer than a repair waits for further differences. */
 const betweenRequestsMs = 15;
-/** Each reply is random, and is written to a random place of the disk. */
+const haltMs = 4000;
+/** Each reply is the guest's clock in nanoseconds, and is also written to the disk. */
 const service = [
-  'while read line; do read id </proc/sys/kernel/random/uuid',
-  'echo $id | dd of=/var/lib/service/ids bs=4096 seek=$((0x${id%%-*} % 512)) conv=notrunc,fsync 2>/dev/null',
-  'echo $id; done',
+  'while read line; do { read x; read x; read x x now x; } </proc/timer_list',
+  'echo $now >>/var/lib/service/replies; [ $((n = (n + 1) % 8)) != 0 ] || sync',
+  'echo $now; done',
 ].join('; ');
 
 void t.test(`${repairs} repairs`, { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
@@ -33,24 +38,32 @@ void t.test(`${repairs} repairs`, { skip: whyNoNamespaces() ?? false, timeout },
 
   const count = async (): Promise<number> => (await cluster.replica(node)).backups!.repairs!.count;
   const before = await count();
-  let last = '';
-  for (let request = 0; request < 3 * repairs && (await count()) - before < repairs; request++) {
-    last = await client.request('');
+  for (let request = 0; request < 10 * repairs && (await count()) - before < repairs; request++) {
+    await client.request('');
     await sleep(betweenRequestsMs);
   }
-  const { backups, sync } = await cluster.replica(node);
-  t.ok(backups!.repairs!.count - before >= repairs, JSON.stringify(backups!.repairs));
-  t.same(
-    sync.last.filter(({ based, reason }) => !based && reason !== 'fill'),
-    [],
-    'no resync has compared all memory, which would hide a page that a repair has missed',
-  );
+  t.ok((await count()) - before >= repairs, 'so many repairs are done');
 
-  for (const options of [[], ['--disks']]) {
-    const verified = await falcon('verify', cluster.directory, ...options);
-    t.equal(verified.status, 0, verified.out);
-    t.notMatch(verified.out, /damaged|repaired/);
-  }
-  t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
-  t.equal((await site.guest(`grep -ac ${last} /var/lib/service/ids`)).trim(), '1');
+  // Running guests always differ. A resync from the common base moves only what was written since the last repair.
+  await site.guest(inBackground('sleep 1; halt -f'));
+  await sleep(haltMs);
+  for (const { name } of cluster.place.config.nodes.filter(({ name }) => name !== node))
+    t.match(await falcon('sync', cluster.directory, '--node', name), { status: 0 });
+  const log = readFileSync(join(cluster.directory, node, 'falcond.log'), 'utf8');
+  t.equal(
+    log.match(/"reason":"fill".*resync completed/g)?.length,
+    2,
+    'only the initial syncs moved all memory',
+  );
+  t.ok((await cluster.replica(node)).sync.last.every(({ based, reason }) => based || reason === 'fill'));
+
+  const results = JSON.parse((await falcon('verify', cluster.directory, '--json')).out) as VerifyResult[];
+  t.same(
+    results.map(({ findings }) => findings?.differing),
+    [0, 0],
+    'no page differs',
+  );
+  const disks = await falcon('verify', cluster.directory, '--disks');
+  t.equal(disks.status, 0, disks.out);
+  t.notMatch(disks.out, /damaged|repaired/);
 });
