@@ -53,6 +53,8 @@ export interface PeerFacts {
   readonly mustStage: boolean;
   /** The peer is not eligible for failover, and the VM is fully protected without it. */
   readonly spare?: boolean;
+  /** It is out of sync, and enough other backups cover output at this moment. */
+  readonly unneeded?: boolean;
   /** The peer is reserved for planned work, and gets only resyncs that a client or an operator waits for. */
   readonly reserved: boolean;
   /** The peer is a passive backup: its guest is paused at a checkpoint of the stream. */

@@ -204,6 +204,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       return this.end(null);
     if (!this.supervise(peer?.reachable === true)) return;
     this.lagMs = this.host.lagOf(this);
+    if (peer?.unneeded === true) this.demote();
     this.propose();
   }
 
@@ -435,10 +436,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /**
-   * Turns this into a background resync if only output waited for it, since another resync has overtaken it.
+   * Turns this into a background resync if only output waited for it, and another backup covers that now.
    */
   private demote(): void {
-    this.host.queue.lagged(this, this.lagMs);
     if (this.reason !== 'asked' || !this.host.queue.demote(this.peer)) return;
     this.cause = 'spare';
     this.setThrottle(0);
@@ -474,7 +474,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     queue.succeeded(this, now);
     queue.paced(this, { pageMs, closingMs: now - this.heldAt });
     queue.lagged(this, this.lagMs);
-    for (const other of resyncs) if (isSlow(other.lagMs)) other.demote();
+    for (const other of resyncs.filter(({ lagMs }) => isSlow(lagMs))) {
+      queue.lagged(other, other.lagMs);
+      other.demote();
+    }
     if (record.continues === true) queue.request(this.peer, 'mended');
     else if (this.cause === 'mended') differing.delete(this.peer);
     return record;

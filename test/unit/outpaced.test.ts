@@ -19,6 +19,7 @@ const figures = {
 function resyncSlow(
   cause: Cause,
   fastIsReachable = true,
+  later: object = {},
 ): { throttled: boolean; reason: string | undefined; outpaced: boolean } {
   const source = sourceWith({ changedSince: () => pages });
   const effects: SessionEffect[] = [];
@@ -43,6 +44,7 @@ function resyncSlow(
     from: slow,
     message: { type: 'accept', session, based: true, inbox: none, ram: none },
   });
+  step({ type: 'tick', view: 1, canBeSource: true, peers: [peers[0], { ...peers[1], ...later }] });
   for (let round = 0; round < 3; round++) {
     step({ type: 'collected', session, pages });
     now += 16_000;
@@ -59,6 +61,12 @@ void t.test('a backup that was slow throttles nothing, even while no other is in
 void t.test('but not if it is the only backup left, or an operator waits', async (t) => {
   t.same(resyncSlow('output', false), { throttled: true, reason: 'asked', outpaced: false });
   t.match(resyncSlow('operator'), { throttled: true, reason: 'asked' });
+});
+
+void t.test('nor once output no longer needs it, because another backup was repaired', async (t) => {
+  const later = { spare: true, unneeded: true };
+  t.match(resyncSlow('output', false, later), { throttled: false, reason: 'turn' });
+  t.match(resyncSlow('operator', false, later), { throttled: true, reason: 'asked' });
 });
 
 void t.test('a link that has just turned slow is noticed during the first round', async (t) => {

@@ -353,6 +353,8 @@ export class Backups {
     const others = successors(survey).filter((other) => other.node !== node);
     const needed = this.core !== null || (others.length === 0 && !conditions.includes('diverged'));
     const staying = others.filter((other) => other.report?.conditions.includes('reserved') === false);
+    const wanted = backupsWanted(this.options.core.members.length);
+    const covering = staying.filter((other) => this.core?.stateOf(other.node) === 'in-sync');
     const joins = this.proposed?.includes(node) === true;
     return {
       node,
@@ -368,7 +370,8 @@ export class Backups {
         (ready || phase === 'applying') &&
         (member.set === 'in' || joins) &&
         !conditions.includes('stale'),
-      spare: rank !== 'eligible' && staying.length >= backupsWanted(this.options.core.members.length),
+      spare: rank !== 'eligible' && staying.length >= wanted,
+      unneeded: this.core?.stateOf(node) === 'out' && covering.length >= wanted,
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
       hasFault: faults.length > 0 || this.ports.readiness.cut.includes(node),
