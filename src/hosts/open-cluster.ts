@@ -46,7 +46,8 @@ export function openDespiteTypo(directory: string): OpenCluster {
   return withHosts(place);
 }
 
-export function withHosts(place: ClusterPlace): OpenCluster {
+/** `deniedMs`: as in SshSession. */
+export function withHosts(place: ClusterPlace, deniedMs = 0): OpenCluster {
   const hosts = new Map<string, Host>();
   return {
     ...place,
@@ -58,7 +59,12 @@ export function withHosts(place: ClusterPlace): OpenCluster {
       const own = ssh === null ? place : ownPart(place, node);
       const host =
         own === null
-          ? new RemoteHost(sessionOf(node), place.config.cluster, name, boundsOf(place))
+          ? new RemoteHost(
+              Object.assign(sessionOf(node), { deniedMs }),
+              place.config.cluster,
+              name,
+              boundsOf(place),
+            )
           : new LocalHost(own, node, say);
       hosts.set(name, host);
       return host;

@@ -13,6 +13,7 @@ import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
 import { quoted } from '../lib/shell.js';
 import { parseDestination } from '../lib/ssh-destination.js';
+import { monotonicMs } from '../lib/time.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import { defaultSshPort, ownAddressOf, printedBy } from './this-machine.js';
 
@@ -180,6 +181,9 @@ export class SshSession {
   private next = 1;
   /** Since it was opened last. */
   hasAnswered = false;
+  /** For a caller that polls: after the host has denied the login, requests fail for so long without another attempt. */
+  deniedMs = 0;
+  private denial: { readonly error: FalconError; readonly until: number } | null = null;
 
   /** `start`: another way to run `falcon-host serve`. */
   constructor(destination: string, start = (): Ssh => startSsh(destination, serveWords)) {
@@ -203,6 +207,7 @@ export class SshSession {
     timeoutMs: number,
     signal?: AbortSignal,
   ): Promise<unknown> {
+    if (this.denial !== null && monotonicMs() < this.denial.until) return Promise.reject(this.denial.error);
     const child = (this.child ??= this.open());
     const id = this.next++;
     signal?.addEventListener('abort', () => this.settle(id, asFalconError(signal.reason)), { once: true });
@@ -281,8 +286,15 @@ export class SshSession {
   /** The next request tries anew. */
   private end(error: FalconError): void {
     this.child = null;
+    if (!this.hasAnswered && isDenial(error.message))
+      this.denial = { error, until: monotonicMs() + this.deniedMs };
     for (const id of [...this.waiting.keys()]) this.settle(id, error);
   }
+}
+
+/** OpenSSH and sudo print these only once the host has answered. */
+export function isDenial(message: string): boolean {
+  return /permission denied|host key|authentication failures|sudo: |has no falcon-host/i.test(message);
 }
 
 /** Whether this process waits for the session before it ends. */

@@ -79,6 +79,20 @@ t.test('what no session comes of is said', async (t) => {
   }
 });
 
+t.test('a caller that polls does not repeat a login that was denied', async (t) => {
+  for (const [said, deniedMs, expected] of [
+    ['Permission denied', 60_000, 1],
+    ['Permission denied', 0, 3],
+    ['No route to host', 60_000, 3],
+  ] as const) {
+    const attempts = join(temporaryDirectory(t), 'attempts');
+    withSsh(t, `printf x >>${attempts}; echo ${said} >&2; exit 255`);
+    const session = Object.assign(new SshSession('root@h1'), { deniedMs });
+    for (let i = 0; i < 3; i++) t.match(await refusal(session.request('fate', nobody, timeoutMs)), said);
+    t.equal(readFileSync(attempts, 'utf8').length, expected);
+  }
+});
+
 t.test('what a login shell prints is skipped', async (t) => {
   withSsh(t, `printf 'Welcome\\n{"id":1}\\nno newline'; exec sh -c "$command"`);
   t.match(await new SshSession('root@h1').request('health', {}, timeoutMs), { boot: String });

@@ -1,6 +1,7 @@
 /** Advice about members that are absent. How far this command got with each tells a dead host from a stopped daemon. */
 import type { PeerStatus, StatusRow } from '../../api/admin/status.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
+import { isDenial } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
@@ -18,9 +19,6 @@ type Absence =
   /** Its daemon answers this command. */
   | 'running';
 
-/** OpenSSH and sudo print these only once the host has answered. */
-const denials = /permission denied|host key|authentication failures|sudo: |has no falcon-host/i;
-
 const refusalActions: Readonly<Record<string, (node: string, detail: string) => string>> = {
   SETTINGS_DIFFER: (node, detail) => `Give falcon.json on ${node} the settings of the others (${detail})`,
   SECRET_WRONG: (node) => `Copy the file secret from another member's host to ${node}`,
@@ -32,7 +30,7 @@ function absenceOf(sighting: Sighting, row: StatusRow): Absence {
   const { code, message } = row.error;
   if (code === 'DAEMON_UNREACHABLE') return 'stopped';
   if (code !== 'HOST_UNREACHABLE' || !hasMachines(sighting)) return 'hung';
-  return denials.test(message) ? 'denied' : 'silent';
+  return isDenial(message) ? 'denied' : 'silent';
 }
 
 function nodesThatAre(sighting: Sighting, nodes: readonly string[], absence: Absence): string[] {
