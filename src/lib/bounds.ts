@@ -515,6 +515,9 @@ export const defaultBounds = {
   uiStaleMs: 8_000,
   uiEventsKept: 200,
   uiLatencyPointsKept: 300,
+  uiUsagePointsKept: 150,
+  /** A host that has denied ssh is not tried again for so long: its sshd would ban this one. */
+  uiDeniedSshMs: 60_000,
   /** Backup points are listed again after so long, and a listing may take as long. */
   uiBackupListMs: 30_000,
   uiBackupListMaxBytes: 64 * 1024 * 1024,

@@ -30,7 +30,8 @@ export function loadAssets(): ReadonlyMap<string, Asset> {
   const assets = new Map<string, Asset>();
   for (const file of files) {
     const type = types[extname(file)];
-    const path = basename(file) === 'index.html' ? '/' : `/${basename(file)}`;
+    // Cockpit knows no type for .mjs.
+    const path = basename(file) === 'index.html' ? '/' : `/${basename(file).replace(/\.mjs$/, '.js')}`;
     if (type !== undefined) assets.set(path, { type, text: readFileSync(file, 'utf8') });
   }
   const noVnc = join(dirname(resolve('@novnc/novnc')), '..');

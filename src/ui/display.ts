@@ -1,4 +1,7 @@
-/** A VM's display over a WebSocket, for noVNC. A browser cannot set a header on one, so the token comes as a subprotocol. */
+/**
+ * A VM's display, for noVNC. A browser asks for a WebSocket, on which it cannot set a header, so the token comes as a
+ * subprotocol. Cockpit carries plain streams, so there the page asks for an upgrade to VNC itself.
+ */
 import { STATUS_CODES } from 'node:http';
 import type { IncomingMessage } from 'node:http';
 import { pipeline } from 'node:stream';
@@ -10,7 +13,7 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { requireOwnOrigin, requireToken } from './guards.js';
 import { apiPrefix, vmOf } from './route.js';
-import type { Backend } from './route.js';
+import type { Backend, VmBackend } from './route.js';
 
 const protocol = 'rfb';
 const displayPath = new RegExp(`^${apiPrefix}/vms/([\\w-]+)/display$`);
@@ -24,6 +27,7 @@ export class DisplayServer {
     maxPayload: bounds.uiBodyMaxBytes,
     handleProtocols: (offered) => offered.has(protocol) && protocol,
   });
+  private readonly streams = new Set<Duplex>();
   private readonly backend: Backend;
   private readonly token: string;
 
@@ -42,6 +46,7 @@ export class DisplayServer {
     socket.on('error', () => socket.destroy());
     try {
       const vm = this.admit(request);
+      if (request.headers.upgrade === protocol) return this.stream(vm, socket, head, statusOf);
       this.sockets.handleUpgrade(request, socket, head, (viewer) => {
         const stream = createWebSocketStream(viewer).on('error', () => viewer.terminate());
         vm.openDisplay(!this.backend.writable).then(
@@ -51,18 +56,36 @@ export class DisplayServer {
       });
     } catch (error) {
       const status = statusOf(asFalconError(error));
-      socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\n\r\n`, () =>
-        socket.destroy(),
-      );
+      refuse(socket, status, STATUS_CODES[status] ?? '');
     }
   }
 
   close(): void {
     for (const viewer of this.sockets.clients) viewer.terminate();
+    for (const socket of this.streams) socket.destroy();
+  }
+
+  private stream(
+    vm: VmBackend,
+    socket: Duplex,
+    head: Buffer,
+    statusOf: (error: FalconError) => number,
+  ): void {
+    this.streams.add(socket.once('close', () => this.streams.delete(socket)));
+    socket.unshift(head);
+    vm.openDisplay(!this.backend.writable).then(
+      (display) => {
+        socket.write(
+          `HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,
+        );
+        pipeline(socket, display, socket, () => socket.destroy());
+      },
+      (error: unknown) => refuse(socket, statusOf(asFalconError(error)), reasonOf(asFalconError(error))),
+    );
   }
 
   /** Errors: ORIGIN_REFUSED, TOKEN_WRONG, RESOURCE_UNKNOWN. */
-  private admit({ headers, url = '' }: IncomingMessage): ReturnType<typeof vmOf> {
+  private admit({ headers, url = '' }: IncomingMessage): VmBackend {
     requireOwnOrigin(headers);
     const offered = /(?:^|[ ,])token\.([\w-]+)/.exec(headers['sec-websocket-protocol'] ?? '')?.[1];
     requireToken(
@@ -73,6 +96,10 @@ export class DisplayServer {
     if (id === undefined) throw new FalconError('RESOURCE_UNKNOWN', 'only a display is a WebSocket');
     return vmOf(this.backend, id);
   }
+}
+
+function refuse(socket: Duplex, status: number, reason: string): void {
+  socket.end(`HTTP/1.1 ${status} ${reason}\r\nConnection: close\r\n\r\n`, () => socket.destroy());
 }
 
 function reasonOf({ code, message }: FalconError): string {

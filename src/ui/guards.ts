@@ -33,30 +33,28 @@ export function requireToken(headers: IncomingHttpHeaders, token: string): void 
     throw new FalconError('TOKEN_WRONG', 'use the address that falcon ui printed');
 }
 
-/** For every response. `styleNonce` admits the style elements that the terminal creates. */
-export function securityHeaders(styleNonce: string): Record<string, string> {
-  const policy = [
-    "default-src 'none'",
-    "script-src 'self'",
-    `style-src 'self' 'nonce-${styleNonce}'`,
-    // noVNC makes its mouse cursor an image.
-    "img-src 'self' data:",
-    "connect-src 'self'",
-    "base-uri 'none'",
-    "form-action 'none'",
-    "frame-ancestors 'none'",
-    "require-trusted-types-for 'script'",
-    "trusted-types 'none'",
-  ];
-  return {
-    'Content-Security-Policy': policy.join('; '),
-    'Cache-Control': 'no-store',
-    'Cross-Origin-Opener-Policy': 'same-origin',
-    'Cross-Origin-Resource-Policy': 'same-origin',
-    'Referrer-Policy': 'same-origin',
-    'X-Content-Type-Options': 'nosniff',
-  };
-}
+/** The part of the content security policy that also applies in Cockpit. */
+export const pagePolicy: readonly string[] = [
+  "default-src 'none'",
+  "script-src 'self'",
+  "style-src 'self'",
+  // noVNC makes its mouse cursor an image.
+  "img-src 'self' data:",
+  "base-uri 'none'",
+  "form-action 'none'",
+  "require-trusted-types-for 'script'",
+  "trusted-types 'none'",
+];
+
+/** For every response. */
+export const securityHeaders: Readonly<Record<string, string>> = {
+  'Content-Security-Policy': [...pagePolicy, "frame-ancestors 'none'", "connect-src 'self'"].join('; '),
+  'Cache-Control': 'no-store',
+  'Cross-Origin-Opener-Policy': 'same-origin',
+  'Cross-Origin-Resource-Policy': 'same-origin',
+  'Referrer-Policy': 'same-origin',
+  'X-Content-Type-Options': 'nosniff',
+};
 
 /** Gives both sides of a comparison the same length. */
 function digest(text: string): Buffer {

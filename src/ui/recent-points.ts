@@ -1,10 +1,12 @@
 /** The backup points of a VM, as last listed. A listing may need ssh or a slow mount, so requests share it, and do not wait for long. */
 import { execFile } from 'node:child_process';
-import { join } from 'node:path';
+import { existsSync } from 'node:fs';
 
+import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
-import { repositoryRoot } from '../lib/root.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
+import { ownRepository } from '../operations/archive/snapshot.js';
+import { falconProgram, printedError } from './run-falcon.js';
 import { backupPoint } from './schemas.js';
 import type { PointsView, PointView } from './schemas.js';
 
@@ -42,9 +44,19 @@ export class RecentPoints {
   }
 }
 
+/** Those of the schedule, and the snapshots from before it, oldest first. Errors: as for `listRepository`. */
+export async function listPointsOf(cluster: OpenCluster): Promise<PointView[]> {
+  const own = ownRepository(cluster).target.directory;
+  const listings = await Promise.all(
+    [cluster.directory, ...(existsSync(own) ? [own] : [])].map(listRepository),
+  );
+  const byName = new Map(listings.flat().map((point) => [point.name, point]));
+  return [...byName.values()].sort((a, b) => a.at.localeCompare(b.at));
+}
+
 /** In a process of its own, because a dead mount blocks whoever reads it. Errors: those of `falcon points list`, BACKUP_FAILED. */
-export async function listPointsOf(directory: string): Promise<PointView[]> {
-  const args = [join(repositoryRoot, 'dist/src/cli/main.js'), 'points', 'list', directory, '--json'];
+async function listRepository(directory: string): Promise<PointView[]> {
+  const args = [falconProgram, 'points', 'list', directory, '--json'];
   const limits = {
     timeout: bounds.uiBackupListMs,
     killSignal: 'SIGKILL',
@@ -53,9 +65,8 @@ export async function listPointsOf(directory: string): Promise<PointView[]> {
   const json = await new Promise<string>((resolve, reject) => {
     execFile(process.execPath, args, limits, (error, out, errors) => {
       if (error === null) return resolve(out);
-      const [, code, message = ''] = /^falcon: ([A-Z_]+): (.*)$/m.exec(errors) ?? [];
       const why = error.killed === true ? 'the repository does not respond' : error.message;
-      reject(code === undefined ? new FalconError('BACKUP_FAILED', why) : remoteError(code, message));
+      reject(printedError(errors) ?? new FalconError('BACKUP_FAILED', why));
     });
   });
   return backupPoint.array().parse(JSON.parse(json));

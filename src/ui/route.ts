@@ -7,12 +7,14 @@ import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import type {
+  ActionInputs,
   ActionName,
   ActionView,
   LatencyView,
   PointsView,
   TimelineView,
   TransferResult,
+  UsageView,
   VmView,
 } from './schemas.js';
 import type { SharedConsole } from './shared-console.js';
@@ -26,9 +28,10 @@ export interface VmBackend {
   timeline(): Promise<TimelineView>;
   points(): Promise<PointsView>;
   latency(): LatencyView;
+  usage(): UsageView;
   transferLeader(to: string | null): Promise<TransferResult>;
   /** Returns at once; `view` tells how it goes on. */
-  begin(name: ActionName): ActionView;
+  begin<Name extends ActionName>(name: Name, input: ActionInputs[Name]): ActionView;
   /** A VNC server for one viewer. */
   openDisplay(viewOnly: boolean): Promise<Duplex>;
 }

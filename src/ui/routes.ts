@@ -14,6 +14,8 @@ const actionSummaries: Readonly<Record<schemas.ActionName, string>> = {
   shutdown: 'Shut the guest down, and stop all replicas',
   reboot: 'Shut the guest down, and boot it again',
   backup: 'Run the scheduled backup now',
+  snapshot: "Store the VM's disks as a named point",
+  revert: 'Shut the guest down, make its disks equal to a point, and boot it',
 };
 
 const actionRoutes = schemas.actionNames.map((name) =>
@@ -23,10 +25,10 @@ const actionRoutes = schemas.actionNames.map((name) =>
       method: 'POST',
       path: `/vms/{vm}/${name}`,
       summary: `${actionSummaries[name]}; returns at once, and the VM's action tells the outcome`,
-      input: nothing,
+      input: schemas.actionInputs[name],
       result: schemas.action,
     },
-    ({ vm }) => vm().begin(name),
+    ({ vm, input }) => vm().begin(name, input),
   ),
 );
 
@@ -89,6 +91,17 @@ export const routes: readonly Route[] = [
       result: schemas.latency,
     },
     ({ vm }) => vm().latency(),
+  ),
+  route(
+    {
+      id: 'getUsage',
+      method: 'GET',
+      path: '/vms/{vm}/usage',
+      summary: "Get the guest's use of CPU, disks and network in the last minutes",
+      input: nothing,
+      result: schemas.usage,
+    },
+    ({ vm }) => vm().usage(),
   ),
   route(
     {

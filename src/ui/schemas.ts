@@ -3,7 +3,10 @@ import { z } from 'zod';
 
 import { healthStates } from '../api/admin/health.js';
 import type { Parsed } from '../api/schema.js';
+import { scheduleStates } from '../guest/schedule.js';
+import { outages } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
+import { guestUsageSchema } from '../lib/guest-usage.js';
 import { pathStates } from '../paths/pairs.js';
 
 const time = z.iso.datetime();
@@ -20,6 +23,9 @@ export const errorBody = z.object({ error: problem });
 const host = z.object({
   name: nodeName,
   address: z.string(),
+  witness: z.boolean(),
+  connected: z.boolean().describe('Its replica responds here, or to a replica that does.'),
+  fault: problem.nullable().describe('Why the primary calls it faulty or incompatible.'),
   standing: z
     .string()
     .nullable()
@@ -49,7 +55,19 @@ const host = z.object({
   error: problem.nullable().describe('Why the replica did not respond.'),
 });
 
-export const actionNames = ['start', 'shutdown', 'reboot', 'backup'] as const;
+export const actionNames = ['start', 'shutdown', 'reboot', 'backup', 'snapshot', 'revert'] as const;
+
+/** These become arguments of a command, so none may look like an option. */
+const word = z.string().regex(/^[A-Za-z0-9][\w.:-]{0,127}$/, 'must be letters, digits, dots and dashes');
+
+export const actionInputs = {
+  start: z.strictObject({ node: nodeName.optional().describe('Start only this replica.') }),
+  shutdown: z.strictObject({}),
+  reboot: z.strictObject({}),
+  backup: z.strictObject({}),
+  snapshot: z.strictObject({ name: word.describe("The snapshot's name.") }),
+  revert: z.strictObject({ point: word.describe('`name` or `label` of a backup point.') }),
+} as const satisfies Record<ActionName, z.ZodObject>;
 
 export const action = z.object({
   name: z.enum(actionNames),
@@ -57,6 +75,48 @@ export const action = z.object({
   startedAt: time,
   detail: z.string().describe('Its progress, then its result.'),
   error: problem.nullable().describe('Why it has failed.'),
+});
+
+const outage = z.object({
+  cause: z.enum([...outages, 'no-majority', 'no-replica']),
+  memory: z
+    .enum(['kept', 'replicated', 'lost', 'unknown'])
+    .describe('`replicated`: a guest is kept, but no primary can confirm that it is the newest.'),
+  keptOn: z.array(nodeName),
+  resumes: z
+    .enum(['soon', 'after-repair', 'never'])
+    .describe(
+      'By itself: soon, or once the cause is repaired. `never`: replicas or the VM have to be started.',
+    ),
+  mayServeElsewhere: z.boolean().describe('A majority of the members cannot be asked from here.'),
+});
+
+const guest = z.object({
+  address: z.string(),
+  cpus: count,
+  memoryMiB: count,
+  display: z.boolean(),
+  disks: z.array(z.object({ name: z.string(), sizeMiB: count, bus: z.string() })),
+  nics: z.array(
+    z.object({
+      name: z.string(),
+      mac: z.string(),
+      address: z.string().nullable(),
+      bridges: z.array(z.string()),
+    }),
+  ),
+  cdroms: z.array(
+    z.object({ name: z.string(), image: z.string().nullable().describe('null: it is empty.') }),
+  ),
+  pending: z.array(z.string()).describe('The changes that wait for the next boot.'),
+});
+
+const standby = z.object({
+  from: z.string().describe('The repository that it follows.'),
+  lagSeconds: z.number().nullable().describe("The age of its disks' state. null before the first update."),
+  hosts: z.array(
+    z.object({ node: nodeName, pointAt: z.string().nullable().describe('The time of its disks.') }),
+  ),
 });
 
 export const vm = z.object({
@@ -78,16 +138,25 @@ export const vm = z.object({
     .object({ tolerated: count, designed: count })
     .nullable()
     .describe('How many hosts may fail now, and when all are healthy. null if that is not known.'),
-  guest: z
-    .object({ address: z.string(), cpus: count, memoryMiB: count, display: z.boolean() })
+  outage: outage.nullable().describe('null: it serves, or that is not known.'),
+  guest: guest
     .nullable()
     .describe('null for a cluster without a VM, or if its configuration cannot be read.'),
+  usage: guestUsageSchema.nullable().describe('null unless the guest runs, and its primary reports it.'),
+  schedule: z
+    .object({
+      state: z.enum([...scheduleStates, 'none']).describe('`none`: no backups are scheduled.'),
+      ageMs: z.number().nullable().describe('Of the last scheduled backup that has succeeded.'),
+    })
+    .nullable()
+    .describe('null if no replica responds.'),
+  standby: standby.nullable().describe('Set if this cluster is the second site of another.'),
   hosts: z.array(host),
   backups: z
     .array(z.string())
     .nullable()
     .describe('As falcon schedule prints it. null without a schedule or a primary.'),
-  action: action.nullable().describe('The last start, shutdown, reboot or backup that this server has run.'),
+  action: action.nullable().describe('The last action that this server has run.'),
 });
 
 export const overview = z.object({
@@ -113,6 +182,8 @@ export const timeline = z.object({
 });
 
 export const backupPoint = z.object({
+  name: z.string(),
+  label: z.string().nullable().default(null).describe("A snapshot's name."),
   at: z.string().describe('ISO 8601.'),
   kind: z.string().nullable().describe('full or incremental. null if its manifest cannot be read.'),
   consistency: z.string().nullable().describe('file-system, crash or stopped.'),
@@ -150,6 +221,23 @@ export const latency = z.object({
   error: problem.nullable().describe('Why the last poll gave no measurement.'),
 });
 
+export const usage = z.object({
+  now: time.describe("By the server's clock, as the points are."),
+  points: z
+    .array(
+      z.object({
+        at: time,
+        primary: nodeName,
+        cpus: z.number().describe('How many vCPUs were busy.'),
+        readBytesPerSecond: z.number(),
+        writtenBytesPerSecond: z.number(),
+        receivedBytesPerSecond: z.number(),
+        sentBytesPerSecond: z.number(),
+      }),
+    )
+    .describe('One for each interval between two samples of the same primary, oldest first.'),
+});
+
 export const transferRequest = z.strictObject({
   to: nodeName.nullable().default(null).describe('The new primary. null lets the primary choose.'),
 });
@@ -176,7 +264,12 @@ export type ConsoleOutput = Parsed<typeof consoleOutput>;
 export type Problem = Parsed<typeof problem>;
 export type HostView = Parsed<typeof host>;
 export type ActionView = Parsed<typeof action>;
-export type ActionName = ActionView['name'];
+export type ActionName = (typeof actionNames)[number];
+export type ActionInputs = { readonly [Name in ActionName]: Parsed<(typeof actionInputs)[Name]> };
+export type OutageView = Parsed<typeof outage>;
+export type GuestView = Parsed<typeof guest>;
+export type UsageView = Parsed<typeof usage>;
+export type UsagePoint = UsageView['points'][number];
 export type VmView = Parsed<typeof vm>;
 export type Overview = Parsed<typeof overview>;
 export type EventView = Parsed<typeof event>;

@@ -52,9 +52,8 @@ export async function startUiServer(backend: Backend, port: number): Promise<UiS
     connectionsCheckingInterval: bounds.uiRequestMs,
   };
   const server = createServer(limits, (request, response) => {
-    const nonce = newToken();
-    for (const [name, value] of Object.entries(securityHeaders(nonce))) response.setHeader(name, value);
-    answer(request, { backend, token, assets, nonce }).then(
+    for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value);
+    answer(request, { backend, token, assets }).then(
       (asset) => send(response, 200, asset),
       (error: unknown) => refuse(response, asFalconError(error)),
     );
@@ -87,16 +86,14 @@ interface Context {
   readonly backend: Backend;
   readonly token: string;
   readonly assets: ReadonlyMap<string, Asset>;
-  readonly nonce: string;
 }
 
-async function answer(request: IncomingMessage, { backend, token, assets, nonce }: Context): Promise<Asset> {
+async function answer(request: IncomingMessage, { backend, token, assets }: Context): Promise<Asset> {
   const { method = '', url = '', headers } = request;
   requireOwnOrigin(headers);
   const [path = '', query] = url.split('?', 2);
   const asset = method === 'GET' ? assets.get(path) : undefined;
-  if (asset !== undefined)
-    return path === '/' ? { ...asset, text: asset.text.replace('{nonce}', nonce) } : asset;
+  if (asset !== undefined) return asset;
 
   requireToken(headers, token);
   if (method === 'GET' && path === `${apiPrefix}/openapi.json`) return json(describeApi(routes));

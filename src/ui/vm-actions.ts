@@ -1,4 +1,4 @@
-/** Starts, shuts down, reboots or backs up a VM, one at a time. These take minutes, so a request only begins them. */
+/** Runs the actions on a VM, one at a time. They take minutes, so a request only begins them. */
 import { openCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
@@ -7,16 +7,19 @@ import { restartVm } from '../operations/lifecycle/restart-vm.js';
 import { startCluster } from '../operations/lifecycle/start.js';
 import { stopReplicas } from '../operations/lifecycle/stop.js';
 import type { Output } from '../operations/output.js';
-import type { ActionName, ActionView } from './schemas.js';
+import { runFalcon } from './run-falcon.js';
+import type { ActionInputs, ActionName, ActionView } from './schemas.js';
 
-export type Operations = Readonly<Record<ActionName, (output: Output) => Promise<unknown>>>;
+export type Operations = {
+  readonly [Name in ActionName]: (output: Output, input: ActionInputs[Name]) => Promise<unknown>;
+};
 
-/** As `falcon up`, `down`, `reboot` and `backup` do them. */
+/** As the commands of `falcon` do them. */
 export function operationsOn(directory: string): Operations {
   return {
     // The page shows the boot, and a server that is stopped meanwhile must not take the VM with it.
-    async start(output) {
-      if ((await startCluster(directory, { noWait: true }, output)) !== exitCodes.ok)
+    async start(output, { node = null }) {
+      if ((await startCluster(directory, { node, noWait: true }, output)) !== exitCodes.ok)
         throw new FalconError('START_FAILED', 'not all replicas have started');
     },
     shutdown: (output) => stopReplicas(directory, { node: null, graceMs: bounds.guestShutdownMs }, output),
@@ -25,6 +28,8 @@ export function operationsOn(directory: string): Operations {
       output.out('the VM is booting');
     },
     backup: (output) => runScheduled(openCluster(directory), false, output),
+    snapshot: (output, { name }) => runFalcon(['snapshot', directory, name], output),
+    revert: (output, { point }) => runFalcon(['revert', directory, point, '--yes'], output),
   };
 }
 
@@ -37,10 +42,10 @@ export class VmActions {
   }
 
   /** Errors: CHANGE_REFUSED. */
-  begin(name: ActionName): ActionView {
+  begin<Name extends ActionName>(name: Name, input: ActionInputs[Name]): ActionView {
     // A backup runs in the primary's daemon, and never stands in the way of the others.
     if (this.last?.state === 'running' && (this.last.name !== 'backup' || name === 'backup'))
-      throw new FalconError('CHANGE_REFUSED', `a ${this.last.name} is in progress`);
+      throw new FalconError('CHANGE_REFUSED', `another action (${this.last.name}) is in progress`);
     let own: ActionView = {
       name,
       state: 'running',
@@ -58,8 +63,8 @@ export class VmActions {
       meter: (meter) => update({ detail: meter?.text ?? '' }),
     };
     this.last = own;
-    Promise.resolve(output)
-      .then(this.operations[name])
+    Promise.resolve()
+      .then(() => this.operations[name](output, input))
       .then(
         () => update({ state: 'done', detail: results.join('; ') }),
         (error: unknown) => {

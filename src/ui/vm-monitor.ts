@@ -13,7 +13,8 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { formatDuration } from '../lib/units.js';
 import { openConsole } from '../operations/observe/console.js';
-import { checkHealth } from '../operations/observe/health.js';
+import { examineHealth } from '../operations/observe/health.js';
+import { leaderOf } from '../operations/observe/survival.js';
 import { readLatencies } from '../operations/observe/latency.js';
 import { findAll } from '../operations/moved.js';
 import { primaryOf } from '../operations/replicas.js';
@@ -24,15 +25,18 @@ import { RecentEvents } from './recent-events.js';
 import { listPointsOf, RecentPoints } from './recent-points.js';
 import type { VmBackend } from './route.js';
 import type {
+  ActionInputs,
   ActionName,
   ActionView,
   LatencyView,
   PointsView,
   TimelineView,
   TransferResult,
+  UsageView,
   VmView,
 } from './schemas.js';
 import { SharedConsole } from './shared-console.js';
+import { UsageSeries } from './usage-series.js';
 import { operationsOn, VmActions } from './vm-actions.js';
 import { unknown, vmView } from './vm-view.js';
 import type { Observation, VmIdentity } from './vm-view.js';
@@ -49,6 +53,7 @@ export class VmMonitor implements VmBackend {
   private readonly actions: VmActions;
   private readonly now: () => number;
   private readonly series = new LatencySeries();
+  private readonly usageSeries = new UsageSeries();
   private readonly running = new Set<string>();
   private connection: Connection | null = null;
   private observation: Observation = unknown(null, 'the replicas have not been polled yet');
@@ -83,8 +88,9 @@ export class VmMonitor implements VmBackend {
   }
 
   points(): Promise<PointsView> {
-    const { repository, last } = primaryOf(this.observation.rows)?.schedule ?? {};
-    const version = JSON.stringify([repository, last?.startedAt]);
+    const { repository, last } = this.observation.bearer?.schedule ?? {};
+    const { startedAt, state } = this.actions.last ?? {};
+    const version = JSON.stringify([repository, last?.startedAt, startedAt, state]);
     return this.connect().points.read(version, delay(bounds.uiPollMs, null, { ref: false }));
   }
 
@@ -92,14 +98,18 @@ export class VmMonitor implements VmBackend {
     return { now: new Date().toISOString(), points: this.series.points, error: this.series.error };
   }
 
+  usage(): UsageView {
+    return { now: new Date().toISOString(), points: this.usageSeries.points };
+  }
+
   transferLeader(to: string | null): Promise<TransferResult> {
     return transferLeadership(this.connect().cluster, to);
   }
 
   /** Errors: those of `connect`, so that it never acts on another VM in the same directory. */
-  begin(name: ActionName): ActionView {
+  begin<Name extends ActionName>(name: Name, input: ActionInputs[Name]): ActionView {
     this.connect();
-    return this.actions.begin(name);
+    return this.actions.begin(name, input);
   }
 
   async openDisplay(viewOnly: boolean): Promise<Duplex> {
@@ -121,11 +131,11 @@ export class VmMonitor implements VmBackend {
       throw new FalconError('NOT_INITIALISED', `${name} has replaced ${this.identity.cluster} there`);
     if (this.connection !== null && isDeepStrictEqual(this.connection.cluster.config, place.config))
       return this.connection;
-    const cluster = withHosts(place);
+    const cluster = withHosts(place, bounds.uiDeniedSshMs);
     const timelines = nodes.map(
       ({ name: node }) => [node, vmTimeline(cluster, { node, since: null })] as const,
     );
-    const points = new RecentPoints(() => listPointsOf(place.directory), this.now);
+    const points = new RecentPoints(() => listPointsOf(cluster), this.now);
     this.connection = { cluster, points, events: new RecentEvents(new Map(timelines), this.now) };
     return this.connection;
   }
@@ -134,7 +144,10 @@ export class VmMonitor implements VmBackend {
     const startedAt = this.now();
     try {
       const { place, rows } = await findAll(this.connect().cluster, bounds.uiHostMs);
-      this.observation = { config: place.config, rows, health: await checkHealth(place, rows) };
+      const examination = await examineHealth(place, rows);
+      this.observation = { config: place.config, rows, ...examination };
+      const { bearer } = examination;
+      if (bearer?.usage !== undefined) this.usageSeries.add(new Date(), leaderOf(bearer), bearer.usage);
     } catch (error) {
       const { code, message } = asFalconError(error);
       this.observation = unknown(this.observation.config, `${code}: ${message}`);
@@ -144,7 +157,8 @@ export class VmMonitor implements VmBackend {
 
   private async pollLatency(): Promise<void> {
     const primary = primaryOf(this.observation.rows);
-    if (primary === null) return this.series.miss({ code: 'NOT_PRIMARY', message: 'no primary responds' });
+    if (primary === null)
+      return this.series.miss({ code: 'NOT_PRIMARY', message: 'no primary responds here' });
     try {
       const latencies = await readLatencies(this.connect().cluster, primary.node);
       this.series.add({ at: new Date(), primary: primary.node, view: primary.view, latencies });

@@ -1,11 +1,12 @@
 /** Headless Chromium from PATH, for tests of the live page. */
-import { existsSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 
 import { chromium } from 'playwright-core';
 import type { Browser, Page } from 'playwright-core';
 
 import { waitUntil } from '../../src/lib/time.js';
+import { temporaryDirectory } from './directory.js';
 
 const waitMs = 60_000;
 
@@ -19,12 +20,19 @@ export interface WatchedPage {
   readonly faults: string[];
 }
 
-export async function startBrowser(t: Test): Promise<Browser> {
+/** `space`: the network namespace in which it runs. */
+export async function startBrowser(t: Test, space?: string): Promise<Browser> {
   const candidates = (process.env['PATH'] ?? '').split(delimiter).map((folder) => join(folder, 'chromium'));
-  const executablePath = candidates.find((path) => existsSync(path));
+  let executablePath = candidates.find((path) => existsSync(path));
   if (executablePath === undefined)
     throw new Error('chromium is not on PATH: run cluster/setup test/long/packages');
+  if (space !== undefined) {
+    const script = `#!/bin/sh\nexec nsenter --net=/run/netns/${space} '${executablePath}' "$@"\n`;
+    executablePath = join(temporaryDirectory(t), 'chromium');
+    writeFileSync(executablePath, script, { mode: 0o700 });
+  }
   const args = [
+    '--no-proxy-server',
     '--disable-gpu',
     '--disable-quic',
     '--disable-background-networking',
@@ -40,6 +48,13 @@ export async function openPage(t: Test, browser: Browser, url: string): Promise<
   const page = await browser.newPage({ viewport: { width: 1280, height: 950 } });
   t.teardown(() => page.close());
   page.setDefaultTimeout(waitMs);
+  const faults = watchPage(page, url);
+  await page.goto(url);
+  return { page, faults };
+}
+
+/** Returns the list that becomes `faults` of a WatchedPage. */
+export function watchPage(page: Page, url: string): string[] {
   const faults: string[] = [];
   page.on('pageerror', (error) => faults.push(error.message));
   page.on('console', (message) => {
@@ -48,8 +63,7 @@ export async function openPage(t: Test, browser: Browser, url: string): Promise<
   page.on('request', (request) => {
     if (new URL(request.url()).origin !== new URL(url).origin) faults.push(request.url());
   });
-  await page.goto(url);
-  return { page, faults };
+  return faults;
 }
 
 /** Waits until the banner has this state, and returns the text of that same reading: the page may change right after. */

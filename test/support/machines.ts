@@ -50,6 +50,8 @@ export interface MachineOptions {
   readonly shared?: string;
   /** They have Debian's libvirt and QEMU too. */
   readonly libvirt?: boolean;
+  /** They have Debian's Cockpit too. */
+  readonly cockpit?: boolean;
   /** By name, those with Debian 13 instead of 12, and the package that they have. */
   readonly trixie?: Readonly<Record<string, string>>;
   /** By name, those that have an RPM instead. */
@@ -77,10 +79,10 @@ export class Machines {
   private readonly shared: string | null;
   private readonly stock: StockHosts | undefined;
 
-  private constructor({ names, deb, trixie = {}, rpm = {}, shared, libvirt = false, stock }: MachineOptions) {
+  private constructor({ names, deb, trixie = {}, rpm = {}, shared, stock, ...has }: MachineOptions) {
     this.names = names;
     this.shared = shared ?? null;
-    const extras = libvirt ? ['--libvirt'] : [];
+    const extras = (['libvirt', 'cockpit'] as const).flatMap((name) => (has[name] ? `--${name}` : []));
     const common = layersOf('bookworm', deb, extras);
     const layersFor = (name: string): string[] => {
       if (name in trixie) return layersOf('trixie', trixie[name]!, extras);

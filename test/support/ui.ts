@@ -11,6 +11,7 @@ import { repositoryRoot } from '../../src/lib/root.js';
 import type { Output } from '../../src/operations/output.js';
 import type { Backend, VmBackend } from '../../src/ui/route.js';
 import type {
+  ActionInputs,
   ActionName,
   ActionView,
   EventView,
@@ -19,6 +20,8 @@ import type {
   PointsView,
   TimelineView,
   TransferResult,
+  UsagePoint,
+  UsageView,
   VmView,
 } from '../../src/ui/schemas.js';
 import { actionNames } from '../../src/ui/schemas.js';
@@ -74,6 +77,7 @@ export function healthyHost(name: string, role: string): HostView {
   const replica = { role, passive: false, guest: 'ready', view: 1, commitOp: 9, lagOps: 0 };
   return {
     ...{ name, address: '127.0.0.1', standing: 'in-sync', resync: null, error: null },
+    ...{ witness: false, connected: true, fault: null },
     replica: { ...replica, uptimeMs: 5000, version: '0.0.0', paths: [] },
   };
 }
@@ -87,10 +91,12 @@ export class FakeVm implements VmBackend {
   failure: Error | null = null;
   /** The actions that have begun. Each ends when `finish` is called. */
   readonly begun: ActionName[] = [];
+  readonly inputs: object[] = [];
+  usageAt: (now: number) => UsagePoint[] = () => [];
   finish: (failure?: Error) => void = () => undefined;
   private readonly actions = new VmActions(
     Object.fromEntries(
-      actionNames.map((name) => [name, (output: Output) => this.operate(name, output)]),
+      actionNames.map((name) => [name, (output: Output, input: object) => this.operate(name, output, input)]),
     ) as unknown as Operations,
   );
   /** What was typed into its serial port. */
@@ -110,8 +116,17 @@ export class FakeVm implements VmBackend {
       health: { state: 'PROTECTED', reason: 'the VM tolerates 1 host failure', remedy: null },
       primary: 'h1',
       failures: { tolerated: 1, designed: 1 },
-      guest: { address: '10.0.0.2', cpus: 1, memoryMiB: 256, display: true },
-      ...{ backups: null, action: null },
+      guest: {
+        address: '10.0.0.2',
+        cpus: 1,
+        memoryMiB: 256,
+        display: true,
+        disks: [{ name: 'disk0', sizeMiB: 64, bus: 'virtio-blk' }],
+        nics: [],
+        cdroms: [],
+        pending: [],
+      },
+      ...{ outage: null, usage: null, schedule: null, standby: null, backups: null, action: null },
       hosts: [healthyHost('h1', 'primary'), healthyHost('h2', 'backup'), healthyHost('h3', 'backup')],
     };
   }
@@ -120,8 +135,8 @@ export class FakeVm implements VmBackend {
     return { ...this.current, action: this.actions.last };
   }
 
-  begin(name: ActionName): ActionView {
-    return this.actions.begin(name);
+  begin<Name extends ActionName>(name: Name, input: ActionInputs[Name]): ActionView {
+    return this.actions.begin(name, input);
   }
 
   /** It greets, and echoes. */
@@ -140,6 +155,10 @@ export class FakeVm implements VmBackend {
     return { now: '2026-03-09T12:00:00.000Z', ...this.repository };
   }
 
+  usage(): UsageView {
+    return { now: new Date().toISOString(), points: this.usageAt(Date.now()) };
+  }
+
   latency(): LatencyView {
     const now = new Date().toISOString();
     const outputHold = { samples: 10, meanMs: 4 };
@@ -152,8 +171,9 @@ export class FakeVm implements VmBackend {
     return { from: 'h1', transferred: true };
   }
 
-  private operate(name: ActionName, output: Output): Promise<void> {
+  private operate(name: ActionName, output: Output, input: object): Promise<void> {
     this.begun.push(name);
+    this.inputs.push(input);
     output.say(`${name} is under way`);
     output.out(`${name} has worked`);
     return new Promise(
@@ -174,7 +194,10 @@ export class FakeVm implements VmBackend {
 
 /** The real server over these VMs, on a free port. */
 export async function serveFakes(t: Test, vms: readonly FakeVm[], writable: boolean): Promise<UiServer> {
-  const backend: Backend = { writable, vms: () => new Map(vms.map((vm) => [vm.current.id, vm])) };
+  const backend: Backend = {
+    writable,
+    vms: () => new Map(vms.map((vm) => [vm.current.id, vm])),
+  };
   const server = await startUiServer(backend, 0);
   t.teardown(() => server.close());
   return server;

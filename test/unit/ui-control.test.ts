@@ -1,5 +1,6 @@
 /** Who may start, stop and see a VM through `falcon ui`. */
 import { once } from 'node:events';
+import { get } from 'node:http';
 import { Duplex, PassThrough } from 'node:stream';
 import t from 'tap';
 import { WebSocket } from 'ws';
@@ -8,7 +9,9 @@ import { ByteReader } from '../../src/lib/byte-reader.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { clientMessages, fullUpdateRequest, greetServer } from '../../src/lib/rfb.js';
 import { VncRelay } from '../../src/operations/observe/console-relay.js';
+import { runFalcon } from '../../src/ui/run-falcon.js';
 import type { UiServer } from '../../src/ui/server.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { callApi, FakeVm, serveFakes } from '../support/ui.js';
 
 /** Its first message, or why there is none. */
@@ -52,6 +55,47 @@ void t.test('an action runs by itself, one at a time, and only on a server that 
     action: { state: 'failed', error: { code: 'REBOOT_TIMEOUT' } },
   });
   t.same(vm.begun, ['backup', 'reboot']);
+});
+
+void t.test('an action takes no option as a name', async (t) => {
+  const vm = new FakeVm('db');
+  const server = await serveFakes(t, [vm], true);
+  for (const [name, input] of [
+    ['snapshot', { name: '--force' }],
+    ['revert', { point: '../a' }],
+  ] as const)
+    t.match(await callApi(server, `/vms/db/${name}`, input), { status: 400 }, name);
+  t.match(await callApi(server, '/vms/db/agent', { execute: 'guest-ping' }), { status: 404 });
+  const input = { name: 'v2' };
+  t.match(await callApi(server, '/vms/db/snapshot', input), { status: 200 });
+  t.same(vm.inputs, [input]);
+});
+
+void t.test("an action's command reports its lines and its error", async (t) => {
+  const lines: string[] = [];
+  const output = { out: (line: string) => void lines.push(line), say: () => undefined };
+  await runFalcon(['--version'], output);
+  t.match(lines[0], /\d+\.\d+/);
+  await t.rejects(runFalcon(['status', temporaryDirectory(t)], output), { code: 'NOT_INITIALISED' });
+});
+
+void t.test('the display is also a plain stream, for Cockpit', async (t) => {
+  const vm = new FakeVm('db');
+  const server = await serveFakes(t, [vm], false);
+  const upgrade = (token: string): Promise<string> =>
+    new Promise((resolve) => {
+      const headers = { Connection: 'Upgrade', Upgrade: 'rfb', Authorization: `Bearer ${token}` };
+      get(`${server.origin}/api/v1/vms/db/display`, { headers })
+        .on('response', ({ statusCode, statusMessage }) => resolve(`${statusCode} ${statusMessage}`))
+        .on('upgrade', (_response, socket, head) => {
+          socket.unshift(head);
+          socket.once('data', (data) => resolve(data.toString())).on('error', () => socket.destroy());
+        });
+    });
+  t.equal(await upgrade(server.token), 'view');
+  t.equal(await upgrade('wrong'), '401 Unauthorized');
+  vm.failure = new FalconError('NO_DISPLAY', 'ü');
+  t.match(await upgrade(server.token), /^409 NO_DISPLAY: /);
 });
 
 void t.test('the display has the guards of the API', async (t) => {

@@ -146,15 +146,13 @@ t.test("an operation's error keeps its code", async (t) => {
 t.test('the page needs no token, holds none, and has a strict policy', async (t) => {
   const server = await serveFakes(t, [], false);
   const open = (path: string): Promise<Reply> => ask(server, path, { headers: { authorization: undefined } });
-  const [first, second] = [await open('/'), await open('/')];
+  const first = await open('/');
   const policy = String(first.headers['content-security-policy']);
   t.match(policy, /^default-src 'none'; script-src 'self';.* frame-ancestors 'none';/);
   t.notMatch(policy, /unsafe|\*|http/);
-  t.match(first.body, `nonce="${/'nonce-(.*?)'/.exec(policy)?.[1]}"`);
-  t.not(second.headers['content-security-policy'], policy, 'a nonce is used once');
   t.notMatch(first.body, server.token);
-  const named = [...first.body.matchAll(/(?:href|src)="(.*?)"/g)].map(([, path = '']) => path);
-  for (const path of [...named, '/xterm.mjs']) t.equal((await open(path)).outcome, '200 OK', path);
+  const named = [...first.body.matchAll(/(?:href|src)="([^#]*?)"/g)].map(([, path = '']) => `/${path}`);
+  for (const path of [...named, '/xterm.js']) t.equal((await open(path)).outcome, '200 OK', path);
   t.match((await open('/api/v1/vms')).headers, {
     'x-content-type-options': 'nosniff',
     'cache-control': 'no-store',

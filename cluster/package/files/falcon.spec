@@ -13,5 +13,6 @@ AutoReqProv: no
 Requires: glibc >= 2.34, libgcc, libibverbs, systemd
 Requires: iproute, ipmitool, iputils, openssh-clients, qemu-img, tar, util-linux
 Recommends: bzip2, genisoimage, openssh-server, unzip, xz, zstd
+Suggests: cockpit
 
 %description

@@ -13,15 +13,15 @@ export const ui: Command = {
   name: 'ui',
   summary: 'serve a live web page and an HTTP API on loopback',
   about:
-    'Shows protection, hosts, latency, events, console and display in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
-    'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.\n' +
+    'Shows protection, usage, devices, backups, events and console in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
+    'and prints an address with a token that is new at each start. From another machine, use Cockpit or an SSH tunnel.\n' +
     'Without DIR it shows every VM of falcon list.',
   place: hostedClusters,
   options: {
     port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
     'allow-writes': {
       type: 'boolean',
-      help: 'allow start, shutdown, reboot, backup, leadership transfer and console input',
+      help: 'allow power, backup, snapshot, revert, leadership transfer and console input',
     },
     json: { type: 'boolean', help: 'print url, origin and token as a JSON object' },
   },

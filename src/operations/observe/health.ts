@@ -69,14 +69,31 @@ function advised(advice: Advice | null): Pick<Health, 'remedy' | 'action'> {
 
 /** As `healthOf`. It also asks the hosts of replicas that do not respond. Errors: CLUSTER_ELSEWHERE. */
 export async function checkHealth(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
-  const health = await judge(cluster, rows);
-  if (health.state !== 'DOWN' && health.state !== 'STOPPED') return health;
+  return (await examineHealth(cluster, rows)).health;
+}
+
+export interface Examination {
+  readonly health: Health;
+  /** As `verdictBearer` has it. */
+  readonly bearer: ReplicaStatus | null;
+  /** The members whose guests wait for their daemons, if the VM may need them. */
+  readonly orphans: readonly string[];
+}
+
+/** As `checkHealth`, with what it has learned on the way. */
+export async function examineHealth(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Examination> {
+  const bearer = await verdictBearer(cluster, rows);
+  const health =
+    answered(rows).length > 0 ? healthOf(cluster, rows, bearer) : await judgeSilence(cluster, rows);
+  const plain = { health, bearer, orphans: [] };
+  if (health.state !== 'DOWN' && health.state !== 'STOPPED') return plain;
   // The other guests are backups', and of no use without their daemons.
-  if (answered(rows).some(({ guest }) => guest.newest === true && guest.state !== 'adopted')) return health;
-  const texts = (await Promise.all(rows.map((row) => orphanTexts(cluster, row)))).flat();
-  if (texts.length === 0) return health;
-  const reason = [health.state === 'DOWN' ? health.reason : 'the VM is paused', ...texts].join('; ');
-  return { ...health, state: 'DOWN', reason };
+  if (answered(rows).some(({ guest }) => guest.newest === true && guest.state !== 'adopted')) return plain;
+  const texts = await Promise.all(rows.map((row) => orphanTexts(cluster, row)));
+  const orphans = rows.filter((_row, i) => texts[i]?.length !== 0).map(({ node }) => node);
+  if (orphans.length === 0) return plain;
+  const reason = [health.state === 'DOWN' ? health.reason : 'the VM is paused', ...texts.flat()].join('; ');
+  return { health: { ...health, state: 'DOWN', reason }, bearer, orphans };
 }
 
 async function orphanTexts(cluster: OpenCluster, row: StatusRow): Promise<string[]> {
@@ -90,8 +107,7 @@ async function orphanTexts(cluster: OpenCluster, row: StatusRow): Promise<string
   return [pausedGuestText(cluster.directory, row.node, why)];
 }
 
-async function judge(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
-  if (answered(rows).length > 0) return healthOf(cluster, rows, await verdictBearer(cluster, rows));
+async function judgeSilence(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
   if (!hasMachines(cluster)) refuseElsewhere(cluster);
   const standby = await readStandby(cluster, rows);
   if (standby !== null) return { state: 'STOPPED', reason: standbyText(standby), remedy: null, standby };

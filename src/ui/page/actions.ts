@@ -1,60 +1,102 @@
-/** The buttons that start, shut down, reboot and back up a VM, and what has come of the last one. */
-import type { ActionName, ActionView, VmView } from '../schemas.js';
-import { html } from './dom.js';
+/** The buttons that change a VM, what pressing one does, and what has come of it. */
+import type { ActionView, TransferResult, VmView } from '../schemas.js';
+import { messageOf, post } from './client.js';
+import { confirmed } from './dialog.js';
+import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
 import { clock } from './format.js';
+import { actionLabels, offerOf } from './offers.js';
+import type { OfferName } from './offers.js';
 
-interface Words {
-  readonly label: string;
-  /** What the confirmation says; null: there is none. */
-  readonly warning: string | null;
-}
+/** `subject`: as for `offerOf`. `about`: its name for people. */
+export type Button = (name: OfferName, subject?: string, about?: string) => Element;
 
-export const actionWords: Readonly<Record<ActionName, Words>> = {
-  start: { label: 'Start', warning: null },
-  shutdown: {
-    label: 'Shut down',
-    warning:
-      'Clients lose their connections. If the guest ignores its power button, its power is cut. All replicas stop.',
-  },
-  reboot: { label: 'Reboot', warning: 'Clients lose their connections until the guest has booted.' },
-  backup: { label: 'Back up', warning: null },
-};
-
-/** null: it can be done now. */
-function whyNot(
-  { health: { state }, action, backups, hosts, primary }: VmView,
-  name: ActionName,
-): string | null {
-  if (action?.state === 'running' && (action.name !== 'backup' || name === 'backup'))
-    return `${actionWords[action.name].label} is in progress`;
-  if (state === 'UNKNOWN') return 'The state of the VM is not known';
-  const replicasRun = hosts.some(({ replica }) => replica !== null);
-  if (name === 'start') return state === 'STOPPED' || !replicasRun ? null : 'The VM is started';
-  if (name === 'shutdown') return replicasRun ? null : 'The VM is stopped';
-  if (primary === null) return 'No primary runs';
-  if (name === 'reboot') return state === 'STOPPED' ? 'The VM is stopped' : null;
-  return backups === null ? 'Set a target with falcon schedule' : null;
-}
-
-/** `locked`: why this page may change nothing. */
-export function actionButtons(vm: VmView, locked: string | null): Element[] {
-  const names =
-    vm.guest === null ? (['start', 'shutdown'] as const) : (Object.keys(actionWords) as ActionName[]);
-  return names.map((name) => {
-    const why = locked ?? whyNot(vm, name);
-    return html(
-      'button',
-      { 'data-action': name, disabled: why !== null, title: why ?? false },
-      actionWords[name].label,
-    );
-  });
+/** A disabled one keeps the focus, and tells its reason when it is pressed. `locked`: why this page may change nothing. */
+export function buttonsOf(vm: VmView, locked: string | null): Button {
+  return (name, subject = '', about = subject) => {
+    const { label, whyNot } = offerOf(vm, name, subject);
+    const why = locked ?? whyNot;
+    const attributes = {
+      ...{ 'data-action': name, 'data-subject': subject, 'data-about': about },
+      ...{ 'aria-disabled': String(why !== null), title: why ?? false },
+      ...{ 'aria-label': about !== '' && `${label}: ${about}` },
+    };
+    return html('button', attributes, label);
+  };
 }
 
 export function actionLine({ name, state, startedAt, detail, error }: ActionView): Element {
   const tone: Tone = state === 'failed' ? 'bad' : 'accent';
   const outcome = { running: 'in progress', done: 'done', failed: 'failed' }[state];
   const more = [detail, error === null ? '' : `${error.code}: ${error.message}`].filter((one) => one !== '');
-  const head = `${clock(startedAt)} ${actionWords[name].label} ${outcome}`;
+  const head = `${clock(startedAt)} ${actionLabels[name]} ${outcome}`;
   return html('p', { 'data-tone': tone }, more.length === 0 ? head : `${head}: ${more.join('; ')}`);
+}
+
+export function notify(text: string, tone: Tone = 'none'): void {
+  part('notice').dataset['tone'] = tone;
+  show(part('notice'), text === '' ? null : text);
+}
+
+/** `current`: the VM as it is by then, since a dialog may stay open for long. */
+export async function press(button: HTMLElement, current: () => VmView | undefined): Promise<void> {
+  const vm = current();
+  const { action, subject = '', about = '' } = button.dataset;
+  if (vm === undefined || action === undefined) return;
+  if (button.ariaDisabled === 'true') return notify(`${button.title}.`);
+  notify('');
+  const name = action as OfferName;
+  const offer = offerOf(vm, name, subject);
+  try {
+    const field = fieldOf(name);
+    const question = questionOf(name, offer.label, vm.name, about);
+    if (offer.consequence !== undefined && !(await confirmed(question, offer, field))) return;
+    const now = current();
+    if (now?.id !== vm.id || JSON.stringify(offerOf(now, name, subject)) !== JSON.stringify(offer))
+      throw new Error('its state has changed meanwhile, so nothing was done');
+    if (name === 'transfer') await transfer(vm, subject);
+    else await post(`/vms/${vm.id}/${name}`, inputOf(name, subject, field?.control.value ?? ''));
+  } catch (error) {
+    notify(`${clock(Date.now())} ${vm.name}: ${messageOf(error)}`, 'bad');
+  }
+}
+
+function questionOf(name: OfferName, label: string, vm: string, about: string): string {
+  const questions: Partial<Record<OfferName, string>> = {
+    transfer: `Make ${about} the primary of ${vm}?`,
+    snapshot: `Take a snapshot of ${vm}`,
+    revert: `Revert ${vm} to ${about}?`,
+  };
+  return questions[name] ?? `${label} ${vm}?`;
+}
+
+function fieldOf(name: OfferName): Parameters<typeof confirmed>[2] {
+  if (name === 'snapshot') {
+    const value = `snapshot-${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z`;
+    const title = 'A letter, then up to 63 letters, digits, dots, dashes and underscores';
+    const control = html('input', {
+      value,
+      title,
+      required: true,
+      pattern: String.raw`[A-Za-z][\w.\-]{0,63}`,
+    });
+    return { label: 'Name', control: control as HTMLInputElement };
+  }
+  return null;
+}
+
+function inputOf(name: OfferName, subject: string, typed: string): object {
+  const inputs: Partial<Record<OfferName, object>> = {
+    start: subject === '' ? {} : { node: subject },
+    snapshot: { name: typed },
+    revert: { point: subject },
+  };
+  return inputs[name] ?? {};
+}
+
+async function transfer({ id, name }: VmView, to: string): Promise<void> {
+  notify(`Transferring the leadership of ${name} to ${to}…`, 'accent');
+  const { from, transferred } = await post<TransferResult>(`/vms/${id}/transfer-leader`, { to });
+  const outcome = transferred ? `${from} transferred leadership to ${to}` : `${to} was the primary already`;
+  notify(`${clock(Date.now())} ${name}: ${outcome}`, 'accent');
 }

@@ -1,50 +1,37 @@
-/** The page's requests to the API, and its token. */
+/** The page's requests to the API. */
 import type { Problem } from '../schemas.js';
+import { CockpitTransport } from './cockpit.js';
+import type { Cockpit } from './cockpit.js';
+import { directTransport } from './direct.js';
+import type { ApiRequest, DisplayLink } from './transport.js';
 
+const apiPrefix = '/api/v1';
 /** A server that hangs must look like one that is gone. */
 const readTimeoutMs = 4000;
 
-/**
- * Moves the token from the address into this tab's storage, so that it is neither bookmarked nor shown on a shared screen.
- * Browsers send no fragment to a server.
- */
-export function takeToken(): void {
-  const token = new URLSearchParams(location.hash.slice(1)).get('token');
-  if (token === null) return;
-  sessionStorage.setItem('token', token);
-  history.replaceState(null, '', '/');
-}
-
-export function token(): string {
-  return encodeURIComponent(sessionStorage.getItem('token') ?? '');
-}
+const { cockpit } = globalThis as { cockpit?: Cockpit };
+const transport = cockpit === undefined ? directTransport() : new CockpitTransport(cockpit);
 
 export function get<Result>(path: string): Promise<Result> {
-  return request(path, { signal: AbortSignal.timeout(readTimeoutMs) });
+  return request({ method: 'GET', path, body: '', timeoutMs: readTimeoutMs });
 }
 
 export function post<Result>(path: string, body: object): Promise<Result> {
-  return request(path, { method: 'POST', body: JSON.stringify(body) });
+  return request({ method: 'POST', path, body: JSON.stringify(body), timeoutMs: null });
+}
+
+export function openDisplay(vm: string): DisplayLink {
+  return transport.openDisplay(`${apiPrefix}/vms/${vm}/display`);
 }
 
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-async function request<Result>(path: string, init: RequestInit): Promise<Result> {
-  const headers = {
-    Authorization: `Bearer ${token()}`,
-    'Content-Type': 'application/json',
-  };
-  let response: Response;
-  let body: unknown;
-  try {
-    response = await fetch(`/api/v1${path}`, { ...init, headers });
-    body = await response.json();
-  } catch (error) {
-    throw new Error('falcon ui does not respond', { cause: error });
-  }
-  if (response.ok) return body as Result;
+async function request<Result>({ path, ...rest }: ApiRequest): Promise<Result> {
+  const { ok, text } = await transport.request({ ...rest, path: `${apiPrefix}${path}` });
+  const body: unknown = JSON.parse(text);
+  if (ok) return body as Result;
   const { code, message } = (body as { error: Problem }).error;
   throw new Error(`${code}: ${message}`);
 }

@@ -5,7 +5,7 @@ import type { ConsoleOutput } from '../schemas.js';
 import { get, messageOf, post } from './client.js';
 import { part, show } from './dom.js';
 
-const xtermUrl = '/xterm.mjs';
+const xtermUrl = './xterm.js';
 const retryMs = 1000;
 /** A piece of a long paste, well within the limit of a request. */
 const inputMaxBytes = 4096;
@@ -29,6 +29,7 @@ export class ConsolePanel {
     for (const id of ['console-status', 'console-error']) this.report(id, '');
     this.closed = true;
     this.terminal?.dispose();
+    document.adoptedStyleSheets = [];
   }
 
   private report(id: string, text: string): void {
@@ -40,7 +41,8 @@ export class ConsolePanel {
     if (this.closed) return;
     const terminal = (this.terminal = newTerminal(xterm, this.writable));
     terminal.onData((text) => void this.send(new TextEncoder().encode(text)));
-    withStyleNonce(() => terminal.open(part('terminal')));
+    withAdoptedStyles(() => terminal.open(part('terminal')));
+    terminal.textarea?.setAttribute('tabindex', '-1');
     terminal.focus();
     part('terminal').scrollIntoView({ block: 'nearest' });
     for (let from = 0; !this.closed;) {
@@ -101,13 +103,18 @@ function ignoreQueriesAndLinks(parser: Xterm.IParser): void {
   parser.registerCsiHandler({ prefix: '?', final: 'h' }, (modes) => modes.includes(focusReports));
 }
 
-/** xterm.js creates style elements, and has no option for the nonce that the content security policy demands of them. */
-function withStyleNonce(open: () => void): void {
+/**
+ * xterm.js creates style elements, which the content security policy forbids. It gets inert ones, whose text goes to
+ * style sheets made by script.
+ */
+function withAdoptedStyles(open: () => void): void {
   const createElement = document.createElement.bind(document);
   document.createElement = (tag: string): HTMLElement => {
-    const element = createElement(tag);
-    if (tag === 'style') element.nonce = part('entry').nonce;
-    return element;
+    if (tag !== 'style') return createElement(tag);
+    const sheet = new CSSStyleSheet();
+    document.adoptedStyleSheets.push(sheet);
+    const set = (text: string): void => sheet.replaceSync(text);
+    return Object.defineProperty(createElement('template'), 'textContent', { set });
   };
   try {
     open();

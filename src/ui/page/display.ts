@@ -1,8 +1,8 @@
 /** The VM's display in noVNC. The server follows the VM across failovers and reboots, so one connection lasts. */
-import { token } from './client.js';
+import { openDisplay } from './client.js';
 import { part, show } from './dom.js';
 
-const noVncUrl = '/novnc/core/rfb.js';
+const noVncUrl = './novnc/core/rfb.js';
 const retryMs = 2000;
 
 /** What is used of noVNC's RFB. */
@@ -15,16 +15,16 @@ interface Viewer extends EventTarget {
   sendCtrlAltDel(): void;
 }
 
-type ViewerClass = new (target: HTMLElement, channel: WebSocket) => Viewer;
+type ViewerClass = new (target: HTMLElement, channel: object) => Viewer;
 
 export class DisplayPanel {
-  private readonly url: string;
+  private readonly vm: string;
   private readonly writable: boolean;
   private viewer: Viewer | null = null;
   private closed = false;
 
   constructor(vm: string, writable: boolean) {
-    this.url = `ws://${location.host}/api/v1/vms/${vm}/display`;
+    this.vm = vm;
     this.writable = writable;
     this.report('connecting');
     this.follow().catch((error: unknown) => this.report(String(error)));
@@ -48,17 +48,18 @@ export class DisplayPanel {
   private async follow(): Promise<void> {
     const { default: Rfb } = (await import(noVncUrl)) as { default: ViewerClass };
     while (!this.closed) {
-      const socket = new WebSocket(this.url, ['rfb', `token.${token()}`]);
-      const ended = new Promise<CloseEvent>((resolve) => socket.addEventListener('close', resolve));
-      const viewer = (this.viewer = new Rfb(part('screen'), socket));
+      const { channel, ended } = openDisplay(this.vm);
+      const viewer = (this.viewer = new Rfb(part('screen'), channel));
       Object.assign(viewer, { viewOnly: !this.writable, scaleViewport: true, background: 'none' });
       viewer.addEventListener('connect', () => {
         this.report(this.writable ? 'connected' : 'connected · read-only');
         part('screen').scrollIntoView({ block: 'nearest' });
         viewer.focus();
       });
-      this.report((await ended).reason || 'disconnected');
+      this.report((await ended) || 'disconnected');
       this.viewer = null;
+      // A link that never opened leaves noVNC's screen behind.
+      if (!this.closed) show(part('screen'));
       await new Promise((resolve) => setTimeout(resolve, retryMs));
     }
   }

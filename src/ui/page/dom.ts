@@ -2,7 +2,7 @@
 /// <reference lib="dom" />
 
 /** The colour of a state. `none` is grey. */
-export type Tone = 'good' | 'warn' | 'bad' | 'accent' | 'none';
+export type Tone = 'good' | 'warn' | 'risk' | 'bad' | 'accent' | 'none';
 
 type Attributes = Readonly<Record<string, string | number | boolean>>;
 export type Child = Node | string | null;
@@ -17,6 +17,26 @@ export function svg(tag: string, attributes: Attributes = {}, ...children: reado
 
 export function badge(text: string, tone: Tone): Element {
   return html('span', { class: 'badge', 'data-tone': tone }, text);
+}
+
+/** The column `wide` takes the spare room. On a narrow screen each row becomes a block, whose cells show their heads. */
+export function table(
+  heads: readonly string[],
+  rows: readonly (readonly Child[])[],
+  wide = heads.at(-1),
+): Element {
+  const cell = (child: Child, index: number): Element =>
+    html(
+      'td',
+      { 'data-head': heads[index] ?? '', class: heads[index] === wide && 'wide' },
+      child === '' ? null : child,
+    );
+  return html(
+    'table',
+    {},
+    html('thead', {}, html('tr', {}, ...heads.map((head) => html('th', {}, head)))),
+    html('tbody', {}, ...rows.map((cells) => html('tr', {}, ...cells.map(cell)))),
+  );
 }
 
 export function part(id: string): HTMLElement {

@@ -15,10 +15,20 @@ export function duration(milliseconds: number): string {
   return `${Number(value.toFixed(value < 10 ? 1 : 0))} ${unit}`;
 }
 
+/** In its two largest units, down to minutes. A wrong clock may have made it negative. */
+export function age(milliseconds: number): string {
+  if (Math.abs(milliseconds) < 60_000) return '< 1 min';
+  if (milliseconds < 0) return `-${age(-milliseconds)}`;
+  const at = units.findIndex(([factor]) => milliseconds >= factor);
+  const [[factor, unit], [smaller, smallerUnit]] = [units[at]!, units[at + 1]!];
+  const rest = unit === 'min' ? 0 : Math.floor((milliseconds % factor) / smaller);
+  return `${Math.floor(milliseconds / factor)} ${unit}${rest === 0 ? '' : ` ${rest} ${smallerUnit}`}`;
+}
+
 export function size(bytes: number): string {
   const names = ['KiB', 'MiB', 'GiB', 'TiB'];
   const unit = names.findLastIndex((_name, index) => bytes >= 1024 ** (index + 1));
-  return unit < 0 ? `${bytes} bytes` : `${(bytes / 1024 ** (unit + 1)).toFixed(1)} ${names[unit]}`;
+  return unit < 0 ? `${bytes} B` : `${Number((bytes / 1024 ** (unit + 1)).toFixed(1))} ${names[unit]}`;
 }
 
 /** In the browser's time zone, with the date unless it is today. */
@@ -29,5 +39,21 @@ export function clock(at: string | number): string {
 }
 
 export function sentence(text: string): string {
-  return text.replace(/^(the|no|a|output|backups) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
+  return text.replace(
+    /^(the|it|no|a|output|backups|waiting) /,
+    (word) => word.charAt(0).toUpperCase() + word.slice(1),
+  );
+}
+
+export function plural(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}
+
+export function listed(names: readonly string[], word: 'and' | 'or' = 'and'): string {
+  return new Intl.ListFormat('en-GB', { type: word === 'and' ? 'conjunction' : 'disjunction' }).format(names);
+}
+
+/** A package's version goes on with the time of its build and the versions of its QEMUs. */
+export function shortVersions(text: string): string {
+  return text.replaceAll(/(\d+\.\d+\.\d+)\+[\w.+~-]+/g, '$1');
 }

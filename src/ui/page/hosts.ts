@@ -1,77 +1,84 @@
-/** A card for each host of a VM. */
+/** A card for each host of a VM. It shows the primary's verdict, so it is the same on every member's page. */
 import type { HostView, VmView } from '../schemas.js';
+import type { Button } from './actions.js';
 import { badge, html } from './dom.js';
 import type { Tone } from './dom.js';
-import { duration } from './format.js';
+import { clock, duration } from './format.js';
+import { lacksSsh } from './offers.js';
 
-const standings: Readonly<Record<string, readonly [text: string, tone: Tone]>> = {
-  'in-sync': ['in sync', 'good'],
-  'out-of-sync': ['out of sync', 'warn'],
-  syncing: ['syncing', 'warn'],
-  'no-guest': ['no guest', 'warn'],
-  witness: ['votes only', 'good'],
-  stopped: ['stopped', 'none'],
-  faulty: ['faulty', 'bad'],
-  incompatible: ['incompatible CPU', 'bad'],
-  unreachable: ['unreachable', 'bad'],
+type Standing = readonly [name: string, tone: Tone, meaning: string];
+
+const standings: Readonly<Record<string, Standing>> = {
+  'in-sync': ['in sync', 'good', 'Ready to take over'],
+  'out-of-sync': ['out of sync', 'warn', 'Needs a checkpoint to take over'],
+  syncing: ['syncing', 'warn', 'Receives the guest'],
+  'no-guest': ['no guest', 'warn', 'Has no replica of the guest'],
+  witness: ['voting', 'good', 'Breaks ties, and runs no guest'],
+  stopped: ['stopped', 'none', 'Shut down with the VM'],
+  faulty: ['faulty', 'bad', 'Cannot take over'],
+  incompatible: ['incompatible CPU', 'bad', 'Cannot take over'],
+  unreachable: ['unreachable', 'bad', 'The primary cannot reach it'],
 };
 
-/** `locked`: why leadership cannot be transferred from this page now. */
-export function hostCard(vm: VmView, host: HostView, locked: string | null): Element {
-  const { name, address, replica } = host;
-  const [standing, tone] = standingOf(host);
+export function hostCard(vm: VmView, host: HostView, button: Button): Element {
+  const { name, address, witness, fault } = host;
+  const [standing, tone, meaning] = standingOf(vm, host);
   const isPrimary = name === vm.primary;
-  const canLead = !isPrimary && vm.primary !== null && replica?.role === 'backup';
-  const role = replica && `${replica.passive ? 'passive ' : ''}${replica.role}`;
-  const button = { 'data-transfer': name, disabled: locked !== null, title: locked ?? false };
+  const role = isPrimary ? 'primary' : witness ? 'witness' : vm.primary === null ? null : 'backup';
   return html(
     'article',
     { class: 'card host', 'data-tone': tone, 'aria-label': name },
     html(
       'header',
       {},
-      html('h2', {}, name),
+      html('h3', {}, name),
       role === null ? null : badge(role, isPrimary ? 'accent' : 'none'),
       html('span', { class: 'end' }, badge(standing, tone)),
     ),
-    details(host),
+    html('p', {}, fault === null ? meaning : `${fault.code}: ${fault.message}`),
     resyncProgress(host),
-    pathList(host),
     html(
       'footer',
       {},
-      html('span', { class: 'muted' }, address),
-      canLead ? html('button', button, 'Make primary') : null,
+      html('span', { class: 'muted' }, lacksSsh(host) ? `${address} · no ssh from here` : address),
+      hostButton(vm, host, button),
     ),
   );
 }
 
-function standingOf({ standing, replica, error }: HostView): readonly [text: string, tone: Tone] {
-  if (standing === null) return error === null ? ['unknown', 'none'] : ['no response', 'bad'];
-  const [text, tone] = standings[standing] ?? [standing, 'none'];
-  // The primary's verdict can lag a failure that this poll has seen already.
-  return replica === null && tone === 'good' ? ['no response', 'warn'] : [text, tone];
+function standingOf({ primary, outage, standby }: VmView, host: HostView): Standing {
+  const { name, standing, connected, error } = host;
+  if (standby !== null) {
+    const pointAt = standby.hosts.find(({ node }) => node === name)?.pointAt ?? null;
+    if (host.witness) return ['standby', 'none', 'Keeps no disks'];
+    return pointAt === null
+      ? ['no point', 'warn', 'Not updated yet, or not reachable']
+      : ['standby', 'none', `Has the disks of ${clock(pointAt)}`];
+  }
+  if (standing !== null && outage?.cause === 'stopped' && standing === 'no-guest')
+    return standings['stopped']!;
+  if (isNotRunning(host) && standing !== 'stopped') return ['not running', 'bad', error?.message ?? ''];
+  if (standing === null) {
+    const keeps = outage?.keptOn.includes(name) === true ? "Keeps the guest's memory, and waits" : 'Waits';
+    if (connected) return ['connected', 'warn', `${keeps} for a primary`];
+    // Without any replica's word, a failed ssh says little about a host.
+    return error === null || outage === null
+      ? ['unknown', 'none', error?.message ?? 'No current status']
+      : ['unreachable', 'bad', error.message];
+  }
+  if (name === primary && standing === 'in-sync') return ['in sync', 'good', 'Runs the guest'];
+  return standings[standing] ?? [standing, 'none', ''];
 }
 
-function details({ standing, replica, error }: HostView): Element {
-  if (standing === 'stopped') return html('p', { class: 'muted' }, 'Shut down with the VM');
-  if (replica === null)
-    return html(
-      'p',
-      { class: 'muted' },
-      error === null ? 'No current data' : `${error.code}: ${error.message}`,
-    );
-  const facts = {
-    View: String(replica.view),
-    Commit: replica.commitOp.toLocaleString('en'),
-    Lag: replica.lagOps.toLocaleString('en'),
-    Guest: replica.guest === 'filling' ? 'syncing' : replica.guest,
-    Uptime: duration(replica.uptimeMs),
-  };
-  const items = Object.entries(facts).map(([term, value]) =>
-    html('div', {}, html('dt', {}, term), html('dd', {}, value)),
-  );
-  return html('dl', {}, ...items);
+/** Its host has said so. The primary's verdict can lag that. */
+function isNotRunning({ error }: HostView): boolean {
+  return error?.code === 'DAEMON_UNREACHABLE';
+}
+
+function hostButton(vm: VmView, host: HostView, button: Button): Element | null {
+  if (isNotRunning(host) && vm.hosts.some(({ connected }) => connected)) return button('start', host.name);
+  const canLead = vm.primary !== null && host.name !== vm.primary && host.connected && !host.witness;
+  return canLead ? button('transfer', host.name) : null;
 }
 
 function resyncProgress({ resync }: HostView): Element | null {
@@ -83,19 +90,4 @@ function resyncProgress({ resync }: HostView): Element | null {
     html('progress', { value: String(bytes), max: String(ofBytes) }),
     html('span', { class: 'muted' }, `${Math.floor((100 * bytes) / ofBytes)} %, ${duration(leftMs)} left`),
   );
-}
-
-const pathTones: Readonly<Record<string, Tone>> = { active: 'good', down: 'bad' };
-
-function pathList({ replica }: HostView): Element | null {
-  const items = (replica?.paths ?? []).map(({ peer, to, fabric, state }) =>
-    html(
-      'li',
-      {},
-      html('span', {}, `to ${peer}`),
-      html('span', { class: 'muted' }, `${to}, ${fabric}`),
-      html('span', { class: 'end' }, badge(state, pathTones[state] ?? 'none')),
-    ),
-  );
-  return items.length === 0 ? null : html('ul', { class: 'paths', 'aria-label': 'Paths' }, ...items);
 }

@@ -1,43 +1,21 @@
 /** The live page: polls the API and draws what it returns. Without a fresh response, everything is shown as unknown. */
-import type {
-  ActionName,
-  LatencyView,
-  Overview,
-  PointsView,
-  TimelineView,
-  TransferResult,
-  VmView,
-} from '../schemas.js';
-import { actionButtons, actionLine, actionWords } from './actions.js';
-import { latencyCharts } from './chart.js';
-import { get, messageOf, post, takeToken } from './client.js';
-import { ConsolePanel } from './console.js';
-import { DisplayPanel } from './display.js';
-import { html, part, show } from './dom.js';
-import type { Tone } from './dom.js';
-import { clock, sentence } from './format.js';
-import { hostCard } from './hosts.js';
-import { drawPoints } from './points.js';
+import type { Overview, VmView } from '../schemas.js';
+import { press } from './actions.js';
+import { get } from './client.js';
+import { part, show } from './dom.js';
+import { clock, shortVersions } from './format.js';
+import { frameKeyboard } from './keyboard.js';
+import { vmList } from './list.js';
 import { Poll } from './poll.js';
-import { healthBanner, vmLink, vmTitle, withoutStatus } from './protection.js';
-import { eventTable } from './timeline.js';
+import { withoutStatus } from './states.js';
+import { banner } from './summary.js';
+import { VmPage } from './vm-page.js';
 
 const drawEveryMs = 1000;
 
-/** What is polled for the VM that is shown. */
-interface Shown {
-  readonly id: string;
-  readonly timeline: Poll<TimelineView>;
-  readonly latency: Poll<LatencyView>;
-  readonly points: Poll<PointsView>;
-  console: ConsolePanel | null;
-  display: DisplayPanel | null;
-}
-
-takeToken();
-const overview = new Poll(() => get<Overview>('/vms'), draw);
-let shown: Shown | null = null;
-let transferring = false;
+const overview = new Poll(() => get<Overview>('/vms'), drawSoon);
+let page: VmPage | null = null;
+let isDrawDue = false;
 
 function vms(): readonly VmView[] {
   const { last, problem, lastAt } = overview;
@@ -45,142 +23,80 @@ function vms(): readonly VmView[] {
   return last.vms.map((vm) => withoutStatus(vm, `${problem}. The last update was at ${clock(lastAt)}`));
 }
 
-/** The page stays with its VM when others appear or disappear. */
-function selectedVm(all: readonly VmView[]): VmView | undefined {
-  const id = new URLSearchParams(location.hash.slice(1)).get('vm') ?? shown?.id;
-  return id === undefined ? all[0] : all.find((vm) => vm.id === id);
+/** null: the list. The page stays with its VM when others appear or disappear. */
+function selectedId(all: readonly VmView[]): string | null {
+  const named = /\bvm=([\w-]*)/.exec(location.hash)?.[1];
+  if (named !== undefined) return named === '' ? null : named;
+  return all.length === 1 || (page !== null && history.state === 'only') ? (page?.id ?? all[0]!.id) : null;
 }
 
-function follow(id: string): Shown {
-  if (shown?.id === id) return shown;
-  shown?.timeline.stop();
-  shown?.latency.stop();
-  shown?.points.stop();
-  shown?.console?.close();
-  shown?.display?.close();
-  notify('', 'none');
-  shown = {
-    id,
-    timeline: new Poll(() => get(`/vms/${id}/events`), draw),
-    latency: new Poll(() => get(`/vms/${id}/latency`), draw),
-    points: new Poll(() => get(`/vms/${id}/points`), draw),
-    console: null,
-    display: null,
-  };
-  return shown;
+function selectedVm(all = vms()): VmView | undefined {
+  const id = selectedId(all);
+  return all.find((vm) => vm.id === id);
 }
+
+const isWritable = (): boolean => overview.last?.writable === true;
 
 function draw(): void {
   const all = vms();
   const vm = selectedVm(all);
-  const { last, problem } = overview;
-  show(part('vms'), ...all.map((one) => vmLink(one, one === vm)));
-  show(part('mode'), last && `${last.writable ? 'Writes allowed' : 'Read-only'}\nVersion ${last.version}`);
-  part('details').hidden = vm === undefined;
-  if (vm !== undefined) return drawVm(vm);
-  for (const id of ['actions', 'action', 'backups']) show(part(id));
-  const absent = all.length === 0 ? 'no VM is known on this machine' : 'the VM is not known on this machine';
-  show(part('title'), html('h1', {}, 'Falcon'));
-  show(part('health'), healthBanner({ state: 'UNKNOWN', reason: problem ?? absent, remedy: null }));
-}
-
-function drawVm(vm: VmView): void {
-  const { timeline, latency, points, console, display } = follow(vm.id);
-  const writable = overview.last?.writable === true;
-  const locked = !writable
-    ? 'Start falcon ui with --allow-writes'
-    : transferring
-      ? 'A transfer is in progress'
-      : null;
-  document.title = `${vm.name} · Falcon`;
-  show(part('title'), ...vmTitle(vm));
-  show(part('actions'), ...actionButtons(vm, writable ? null : locked));
-  show(part('health'), healthBanner(vm.health));
-  show(part('action'), vm.action && actionLine(vm.action));
-  show(part('backups'), ...(vm.backups ?? []).map((line) => html('span', {}, sentence(line))));
-  show(part('hosts'), ...vm.hosts.map((host) => hostCard(vm, host, locked)));
-  show(part('charts'), ...latencyCharts(latency.problem ?? latency.last ?? ''));
-  const gaps = timeline.problem ?? timeline.last?.gaps.join('; ') ?? '';
-  show(part('gaps'), gaps === '' ? null : `Incomplete: ${gaps}`);
-  show(part('timeline'), timeline.last && eventTable(timeline.last.events));
-  drawPoints(points);
-  part('console').hidden = vm.guest === null;
-  show(part('attach'), console === null ? 'Open console' : 'Close console');
-  part('display').hidden = vm.guest?.display !== true;
-  part('screen').hidden = display === null;
-  part('keys').hidden = display === null || !writable;
-  show(part('view'), display === null ? 'Open display' : 'Close display');
-}
-
-function notify(text: string, tone: Tone): void {
-  part('notice').dataset['tone'] = tone;
-  show(part('notice'), text === '' ? null : text);
-}
-
-function confirmed(question: string, consequence: string, label: string): Promise<boolean> {
-  const dialog = part('confirm') as HTMLDialogElement;
-  show(part('question'), question);
-  show(part('consequence'), consequence);
-  show(part('agree'), label);
-  dialog.returnValue = '';
-  dialog.showModal();
-  return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue === 'confirm')));
-}
-
-async function transfer({ id, name }: VmView, to: string): Promise<void> {
-  const consequence = 'Clients keep their connections and see a short pause.';
-  if (!(await confirmed(`Make ${to} the primary of ${name}?`, consequence, 'Transfer leadership'))) return;
-  transferring = true;
-  notify(`Transferring the leadership of ${name} to ${to}…`, 'accent');
-  draw();
-  try {
-    const { from, transferred } = await post<TransferResult>(`/vms/${id}/transfer-leader`, { to });
-    const outcome = transferred ? `${from} transferred leadership to ${to}` : `${to} was the primary already`;
-    notify(`${clock(Date.now())} ${name}: ${outcome}`, 'accent');
-  } catch (error) {
-    notify(`${clock(Date.now())} ${name}: ${messageOf(error)}`, 'bad');
+  const { last } = overview;
+  if (page?.id !== vm?.id) {
+    page?.close();
+    page = vm === undefined ? null : new VmPage(vm.id, drawSoon);
+    // Remembers that this entry of the history shows a VM without naming it.
+    if (vm !== undefined && all.length === 1) history.replaceState('only', '');
   }
-  transferring = false;
-  draw();
+  document.title = vm === undefined ? 'Falcon' : `${vm.name} · Falcon`;
+  show(part('title'), vm?.name ?? 'Virtual machines');
+  show(part('mode'), last && `${last.writable ? '' : 'Read-only · '}Version ${shortVersions(last.version)}`);
+  part('all').hidden = all.length < 2 || selectedId(all) === null;
+  part('details').hidden = vm === undefined;
+  part('list').hidden = vm !== undefined || all.length === 0;
+  show(part('list'), vm === undefined ? vmList(all) : null);
+  if (vm === undefined) drawWithoutVm(all);
+  else page?.draw(vm, isWritable());
+  part('dismiss').hidden = !part('action').hasChildNodes() && !part('notice').hasChildNodes();
 }
 
-async function act({ id, name }: VmView, action: ActionName): Promise<void> {
-  const { label, warning } = actionWords[action];
-  if (warning !== null && !(await confirmed(`${label} ${name}?`, warning, label))) return;
-  notify('', 'none');
-  await post(`/vms/${id}/${action}`, {}).catch((error: unknown) =>
-    notify(`${clock(Date.now())} ${name}: ${messageOf(error)}`, 'bad'),
+function drawWithoutVm(all: readonly VmView[]): void {
+  for (const id of ['actions', 'action']) show(part(id));
+  const absent = selectedId(all) === null ? null : 'the VM is not known on this machine';
+  const reason = overview.problem ?? (all.length === 0 ? 'no VM is known on this machine' : absent);
+  show(
+    part('health'),
+    reason && banner({ health: { state: 'UNKNOWN', reason, remedy: null }, standby: null }),
   );
 }
 
-part('actions').addEventListener('click', ({ target }) => {
-  const action = target instanceof HTMLButtonElement ? target.dataset['action'] : undefined;
-  const vm = selectedVm(vms());
-  if (action !== undefined && vm !== undefined) void act(vm, action as ActionName);
+/** Several polls end at about the same time. */
+function drawSoon(): void {
+  if (isDrawDue) return;
+  isDrawDue = true;
+  requestAnimationFrame(() => {
+    isDrawDue = false;
+    draw();
+  });
+}
+
+function onClick(id: string, handle: () => void): void {
+  part(id).addEventListener('click', () => {
+    handle();
+    draw();
+  });
+}
+
+document.addEventListener('click', ({ target }) => {
+  if (target instanceof HTMLButtonElement) void press(target, selectedVm);
 });
-part('view').addEventListener('click', () => {
-  if (shown === null) return;
-  shown.display?.close();
-  shown.display =
-    shown.display === null ? new DisplayPanel(shown.id, overview.last?.writable === true) : null;
-  draw();
-});
-part('keys').addEventListener('click', () => shown?.display?.pressCtrlAltDel());
-part('hosts').addEventListener('click', ({ target }) => {
-  const to = target instanceof HTMLButtonElement ? target.dataset['transfer'] : undefined;
-  const vm = selectedVm(vms());
-  if (to !== undefined && vm !== undefined) void transfer(vm, to);
-});
-part('attach').addEventListener('click', () => {
-  if (shown === null) return;
-  shown.console?.close();
-  shown.console =
-    shown.console === null ? new ConsolePanel(shown.id, overview.last?.writable === true) : null;
-  draw();
-});
+onClick('attach', () => page?.toggleConsole(isWritable()));
+onClick('view', () => page?.toggleDisplay(isWritable()));
+onClick('dismiss', () => page?.dismiss(selectedVm()));
+onClick('keys', () => page?.pressCtrlAltDel());
+for (const id of ['terminal', 'screen']) frameKeyboard(part(id));
 addEventListener('hashchange', () => {
-  takeToken();
   draw();
+  part('title').focus();
 });
 // Data age without any response, as in a tab that the browser had frozen.
 document.addEventListener('visibilitychange', draw);

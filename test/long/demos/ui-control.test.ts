@@ -43,7 +43,7 @@ void t.test('the life of a VM on the page', { skip: whyNoNamespaces() ?? false, 
   const state = (name: string): Promise<void> =>
     page.locator('#health strong').getByText(name, { exact: true }).waitFor();
   const press = async (label: string, asks = false): Promise<void> => {
-    await page.locator('#actions').getByRole('button', { name: label }).click();
+    await page.locator('#actions, #backup-actions').getByRole('button', { name: label }).click();
     if (asks) await page.getByRole('dialog').getByRole('button', { name: label }).click();
   };
   const outcome = (label: string): Promise<string> =>

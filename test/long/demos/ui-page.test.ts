@@ -4,6 +4,7 @@ import t from 'tap';
 import { FalconError } from '../../../src/lib/errors.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { openPage, startBrowser, stateShown } from '../../support/browser.js';
+import { sampleUsage } from '../../support/usage.js';
 import { FakeVm, serveFakes } from '../../support/ui.js';
 import type { UiServer } from '../../../src/ui/server.js';
 
@@ -32,11 +33,14 @@ t.test('names, events and guest output are text', limit, async (t) => {
     ...{ ...vm.current, name: markup, directory: markup },
     health: { state: 'DOWN', reason: markup, action: markup, remedy: markup },
     backups: [markup],
+    usage: { ...sampleUsage, addresses: [{ interface: markup, address: markup, prefix: 24 }] },
+    guest: { ...vm.current.guest!, cdroms: [{ name: 'cdrom0', image: markup }], pending: [markup] },
     hosts: [
       {
         name: markup,
         address: markup,
         standing: markup,
+        ...{ witness: false, connected: false, fault: { code: markup, message: markup } },
         resync: { bytes: 1, ofBytes: 4, leftMs: 90_000 },
         replica: null,
         error: { code: markup, message: markup },
@@ -74,9 +78,9 @@ t.test('names, events and guest output are text', limit, async (t) => {
   ];
   vm.serial.push(`${queries.map((query) => `\x1b${query}`).join('')}\x1b]0;planted\x07`);
   vm.serial.push(`\x1b]8;;http://example.invalid/\x07link\x1b]8;;\x07 ${markup}\r\n`);
-  for (const id of ['vms', 'title', 'health', 'backups', 'hosts', 'timeline', 'terminal'])
+  for (const id of ['title', 'health', 'machine', 'backups', 'hosts', 'timeline', 'terminal'])
     await page.locator(`#${id}`).getByText(markup).first().waitFor();
-  t.equal(await page.locator('#health p').getByText(markup).count(), 3, 'the reason and all advice');
+  t.equal(await page.locator('#health').getByText(markup).count(), 3, 'the reason and all advice');
   t.equal(await page.locator('#planted, b, #terminal [class*=underline]').count(), 0);
   t.equal(await page.title(), `${markup} · Falcon`);
   await page.keyboard.type('ls');
@@ -93,6 +97,8 @@ t.test('backup points have their age, size and last verification', limit, async 
   await stateShown(page, 'PROTECTED');
   t.ok(await page.locator('#repository').isHidden(), 'not without a schedule');
   const plain = {
+    name: 'point.qcow2',
+    label: null,
     kind: 'incremental',
     consistency: 'crash',
     bytes: 2 ** 19,
@@ -114,11 +120,14 @@ t.test('backup points have their age, size and last verification', limit, async 
   vm.repository = { points, total: 9, error: null };
   await page.getByText('The newest 3 of 9').waitFor();
   const rows = await page.locator('#points tbody tr').all();
-  t.same(await Promise.all(rows.map(async (row) => (await row.locator('td').allTextContents()).slice(1))), [
-    ['30 min', 'incremental', 'crash', '512.0 KiB', 'damaged', markup],
-    ['3 h', 'incremental', 'crash', '512.0 KiB', 'not yet', 'the hook has failed'],
-    ['7 d', 'full', 'crash', '4.0 GiB', '2 d ago', ''],
-  ]);
+  t.same(
+    await Promise.all(rows.map(async (row) => (await row.locator('td').allTextContents()).slice(2, -1))),
+    [
+      ['30 min', 'incremental', 'crash', '512 KiB', 'damaged', markup],
+      ['3 h', 'incremental', 'crash', '512 KiB', 'not yet', 'the hook has failed'],
+      ['7 d', 'full', 'crash', '4 GiB', '2 d ago', ''],
+    ],
+  );
   vm.repository = { points: null, total: 0, error: { code: 'HOST_UNREACHABLE', message: 'vault' } };
   await page.getByText('Not listed: HOST_UNREACHABLE: vault').waitFor();
   t.equal(await page.locator('#points tr').count(), 0);
@@ -131,7 +140,7 @@ t.test('a read-only page offers no write', limit, async (t) => {
   const methods = new Set<string>();
   page.on('request', (request) => methods.add(request.method()));
   t.ok(await page.getByRole('article', { name: 'h2' }).getByRole('button').isDisabled());
-  t.equal(await page.locator('#actions button:disabled').count(), 4);
+  t.equal(await page.locator('[data-action]:not([aria-disabled=true])').count(), 0);
   await page.getByRole('button', { name: 'Open console' }).click();
   await page.getByText('attached to h1 · read-only').waitFor();
   await page.keyboard.type('reboot\n');
@@ -150,22 +159,24 @@ t.test('a transfer asks first, goes to the VM that is shown, and reports a refus
     await page.getByRole('dialog').getByRole('button', { name: choice }).click();
   };
   await transfer('h2', 'Cancel');
-  await transfer('h3', 'Transfer leadership');
+  await transfer('h3', 'Make primary');
   await page.getByText('h1 transferred leadership to h3').waitFor();
   t.same([db.transfers, web.transfers], [[], ['h3']]);
   web.failure = new FalconError('TRANSFER_REFUSED', 'h2 is out of sync');
-  await transfer('h2', 'Transfer leadership');
+  await transfer('h2', 'Make primary');
   await page.getByText(/TRANSFER_REFUSED.*h2 is out of sync/).waitFor();
 });
 
 t.test('a page that loses its server shows nothing as fine', limit, async (t) => {
   const server = await serveFakes(t, [new FakeVm('db'), new FakeVm('web')], true);
   const { page } = await openPage(t, browser, addressOf(server));
+  await page.getByRole('link', { name: 'db' }).click();
+  await page.getByText('Replication details').click();
   await page.getByText('4 ms mean of 10 frames').waitFor();
   await server.close();
   t.match(await stateShown(page, 'UNKNOWN'), 'falcon ui does not respond');
   await page.getByText('4 ms mean of 10 frames').waitFor({ state: 'detached' });
   await page.getByText('Incomplete: falcon ui does not respond').waitFor();
-  t.notMatch(await page.locator('body').innerText(), /PROTECTED|in sync|primary/);
+  t.notMatch(await page.locator('body').innerText(), /PROTECTED|Serving on|in sync|primary/);
   t.equal(await page.locator('[data-tone=good]').count(), 0);
 });

@@ -49,7 +49,10 @@ t.test(
       };
       t.ok(await waitUntil(measured, { timeoutMs: 90_000, everyMs: 500 }), `latency is measured on ${node}`);
       for (const name of ['Output hold', 'Checkpoint pause'])
-        await page.getByRole('article', { name }).locator('path[d*=L]').waitFor({ state: 'attached' });
+        await page
+          .locator(`article[aria-label='${name}']`)
+          .locator('path[d*=L]')
+          .waitFor({ state: 'attached' });
     };
 
     t.match(await stateShown(page, 'PROTECTED'), 'tolerates 1 host failure');
@@ -66,7 +69,7 @@ t.test(
     cluster.signalHost(old, 'SIGKILL');
     const next = await cluster.primary(old.view);
     await hostShows(next.node, 'primary');
-    await hostShows(old.node, 'unreachable');
+    await hostShows(old.node, 'not running');
     t.match(await stateShown(page, 'UNPROTECTED'), `falcon up ${cluster.directory} --node ${old.node}`);
     await page.locator('#timeline').getByText('failover', { exact: true }).first().waitFor();
     await page.getByText(`attached to ${next.node}`).waitFor();
@@ -82,7 +85,7 @@ t.test(
     if (screenshot !== undefined) await page.screenshot({ path: screenshot });
 
     await page.getByRole('article', { name: old.node }).getByRole('button', { name: 'Make primary' }).click();
-    await page.getByRole('button', { name: 'Transfer leadership' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'Make primary' }).click();
     t.match(
       await page.locator('#notice:not(:has-text("Transferring")):not(:empty)').innerText(),
       `transferred leadership to ${old.node}`,
