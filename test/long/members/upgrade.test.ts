@@ -13,7 +13,7 @@ import { withProtection } from '../../support/steps/bed.js';
 const timeout = 1_800_000;
 t.setTimeout(2 * timeout);
 
-const current = 13;
+const current = 14;
 const releases = [
   { revision: '47f5b79', protocol: 10, backups: 'active', output: 'compared' },
   { revision: '12e4283', protocol: 11, backups: 'auto', output: 'compared' },
@@ -21,11 +21,12 @@ const releases = [
   { revision: '9d7e5292', protocol: 12, backups: 'auto', output: 'compared' },
   { revision: 'bd1e95e8', protocol: 12, backups: 'auto', output: 'compared' },
   { revision: '50746f43', protocol: 13, backups: 'auto', output: 'compared' },
+  { revision: '50746f43', protocol: 13, backups: 'active', output: 'compared' },
 ];
 
 for (const { revision, protocol, backups, output } of releases) {
   void t.test(
-    `a rolling upgrade from ${revision} with ${output} output loses no write and no connection`,
+    `a rolling upgrade from ${revision} with ${backups} backups and ${output} output loses no write and no connection`,
     { skip: whyNoNamespaces() ?? false, timeout },
     async (t) => {
       const checkout = execFileSync(join(repositoryRoot, 'cluster/build/released'), [revision], {
@@ -42,7 +43,8 @@ for (const { revision, protocol, backups, output } of releases) {
         'tcp',
         '--lan',
         'learn',
-        ...(output === 'synchronised' ? ['--release', output, '--backups', backups] : []),
+        ...(output === 'synchronised' ? ['--release', output] : []),
+        ...(protocol > 10 && backups === 'active' ? ['--backups', backups] : []),
       );
       t.match(await released('up', cluster.directory), { status: 0 });
       const client = await cluster.client(81);
@@ -52,6 +54,8 @@ for (const { revision, protocol, backups, output } of releases) {
       const step = async (command: string, ...args: string[]): Promise<void> => {
         const ran = await falcon(command, cluster.directory, ...args);
         t.equal(ran.status, 0, [command, ...args].join(' '), ran);
+        // An active backup's reply differs, and needs a repair or a resync.
+        await redisCli(cluster, '-r', '5', 'TIME');
         await expectServed(t, client);
       };
       const protocols = async (): Promise<number[]> =>
@@ -68,7 +72,7 @@ for (const { revision, protocol, backups, output } of releases) {
       await step('transfer-leader', '--to', first);
       await step('sync', '--node', second);
       await step('transfer-leader', '--to', oldest);
-      if (protocol >= 12) await withPassive(cluster, 2);
+      if (protocol >= 12 && backups === 'auto') await withPassive(cluster, 2);
       await step('restart', '--node', second);
       await step('restart', '--node', oldest);
       t.same(await protocols(), [current, current, current]);
