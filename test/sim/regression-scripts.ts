@@ -240,3 +240,22 @@ export const onlyBackupCannotLoad = drillOf(
     await drill.served('the backup can load a checkpoint again, and clients are not served');
   },
 );
+
+/** A resync stalls, and keeps the only successor paused while it owes a response. */
+export const resyncStallsWithOpenRequest = drillOf({ ...resyncsForOutput, witness: true }, async (drill) => {
+  const [backup] = drill.backups as [SimNode];
+  const isPaused = (): boolean => sessionsOf(backup)?.receiving?.phase === 'filling';
+  const silentMs = (): number => drill.nowMs - (drill.world.progress(backup).askedSince ?? drill.nowMs);
+  const primary = await drill.primary();
+  await quiesce(drill);
+  drill.ledger.block();
+  await drill.until('the backup does not get the request', () => silentMs() > 0);
+  drill.world.setFaults(primary, { imageVolume: 'hung' });
+  void primary.engine!.vm.sync(backup.id);
+  await drill.until('no resync pauses the guest', isPaused);
+  const before = silentMs();
+  await drill.pass(watchfulGuard.silentMs);
+  assert(isPaused(), 'the resync has stalled');
+  assert(silentMs() - before < watchfulGuard.silentMs / 2, 'a paused guest counts as silent');
+  mend(drill);
+});

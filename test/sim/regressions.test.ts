@@ -25,3 +25,7 @@ void t.test('a primary whose handover is still open is elected again', (t) =>
 void t.test('a guest that stands for a checkpoint does not count as serving', (t) =>
   runUntil(t, events.checkpointBlocksService, 1, scripts.checkpointsHangWhileIdle),
 );
+
+void t.test('a guest that a resync has paused does not count as silent', async (t) => {
+  for (const seed of [1, 2, 3]) await t.resolves(scripts.resyncStallsWithOpenRequest(seed));
+});

@@ -550,6 +550,10 @@ void GuestPort::FillSnapshot(PlaneSnapshot* s) const {
   s->behind = flows_->behind();
   if (commit_ != nullptr) commit_->FillSnapshot(s);
   s->flows = flows_->counters();
+  // The time for which a resync has paused the guest does not count as its silence.
+  for (Nanoseconds* since : {&s->flows.asked_since, &s->flows.refuses_since}) {
+    if (resting_ && *since != 0) *since += clock_->Now() - rested_since_;
+  }
   const auto outputs = flows_->Applications();
   s->outputs.assign(outputs.begin(), outputs.end());
   s->pool_frames = pool_->frames();
