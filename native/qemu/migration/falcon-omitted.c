@@ -10,8 +10,8 @@
  * keep working.  Numbers are big-endian, as in the state before it.
  *
  *   magic    u32
- *   records  u32, then of each: u8 and as many bytes, the device's QOM path;
- *            u32 and as many u32, its words
+ *   records  u32, then of each: u8 and as many bytes, the device's address or
+ *            QOM path; u32 and as many u32, its words
  *   end      the footer of QEMU's last section and the end mark, repeated for
  *            readers that look for them (src/transfer/device-state.ts)
  *
@@ -265,7 +265,27 @@ typedef struct Record {
     Object *device;
     const Kind *kind;
     char *path;
+    char *address;
 } Record;
+
+/*
+ * The QOM path of a device without an id depends on the order of creation, so
+ * it differs between a QEMU that has hot-plugged a device and one that was
+ * started with it.  Records are therefore saved by address, which begins with
+ * this mark.  They follow by path, for earlier releases.
+ */
+#define ADDRESS_MARK '@'
+
+static char *address_of(DeviceState *dev, const Kind *kind)
+{
+    g_autofree char *path = qdev_get_dev_path(dev);
+    IDEDevice *ide = (IDEDevice *)object_dynamic_cast(OBJECT(dev),
+                                                      TYPE_IDE_DEVICE);
+
+    return g_strdup_printf("%c%s %s %u", ADDRESS_MARK, kind->type,
+                           path ? path : dev->parent_bus->name,
+                           ide ? ide->unit : 0);
+}
 
 /* NULL after a device has come or gone.  Finding them takes a millisecond. */
 static GArray *records;
@@ -278,6 +298,7 @@ static void forget_records(DeviceListener *listener, DeviceState *dev)
 static void clear_record(void *record)
 {
     g_free(((Record *)record)->path);
+    g_free(((Record *)record)->address);
 }
 
 static int add_record(Object *device, void *opaque)
@@ -288,7 +309,8 @@ static int add_record(Object *device, void *opaque)
         if (object_dynamic_cast(device, kinds[i].type) &&
             DEVICE(device)->realized) {
             Record record = { device, &kinds[i],
-                              object_get_canonical_path(device) };
+                              object_get_canonical_path(device),
+                              address_of(DEVICE(device), &kinds[i]) };
 
             g_array_append_val(records, record);
         }
@@ -317,24 +339,30 @@ static void find_records(void)
     }
 }
 
-void falcon_omitted_save(QEMUFile *f)
+static void save_records(QEMUFile *f, bool by_address)
 {
     guint i, at;
 
-    find_records();
-    qemu_put_be32(f, MAGIC);
-    qemu_put_be32(f, records->len);
     for (i = 0; i < records->len; i++) {
         const Record *record = &g_array_index(records, Record, i);
         Words words = { .values = record_values };
 
         record->kind->words(&words, record->device);
-        qemu_put_counted_string(f, record->path);
+        qemu_put_counted_string(f, by_address ? record->address : record->path);
         qemu_put_be32(f, words.next);
         for (at = 0; at < words.next; at++) {
             qemu_put_be32(f, words.values[at]);
         }
     }
+}
+
+void falcon_omitted_save(QEMUFile *f)
+{
+    find_records();
+    qemu_put_be32(f, MAGIC);
+    qemu_put_be32(f, 2 * records->len);
+    save_records(f, true);
+    save_records(f, false);
 }
 
 static void mark_caches_unknown(Notifier *notifier, void *data)
@@ -359,15 +387,28 @@ void falcon_omitted_expect_migration(void)
     qemu_add_machine_init_done_notifier(&machine_done);
 }
 
-static void load_record(QEMUFile *f)
+static const Record *find_record(const char *key, bool by_address)
+{
+    guint i;
+
+    for (i = 0; i < records->len; i++) {
+        const Record *record = &g_array_index(records, Record, i);
+
+        if (!strcmp(key, by_address ? record->address : record->path)) {
+            return record;
+        }
+    }
+    return NULL;
+}
+
+static void load_record(QEMUFile *f, bool *by_address)
 {
     Words words = { .loading = true, .values = record_values };
-    char path[256];
-    Record key = { .path = path };
+    char key[256];
     const Record *record;
     guint at;
 
-    if (!qemu_get_counted_string(f, path)) {
+    if (!qemu_get_counted_string(f, key)) {
         qemu_file_set_error(f, -EINVAL);
         return;
     }
@@ -379,8 +420,8 @@ static void load_record(QEMUFile *f)
     for (at = 0; at < words.count; at++) {
         words.values[at] = qemu_get_be32(f);
     }
-    record = !records->len ? NULL : bsearch(&key, records->data, records->len,
-                                            sizeof(Record), compare_records);
+    *by_address |= key[0] == ADDRESS_MARK;
+    record = find_record(key, *by_address);
     if (record && !qemu_file_get_error(f)) {
         record->kind->words(&words, record->device);
     }
@@ -388,6 +429,7 @@ static void load_record(QEMUFile *f)
 
 int falcon_omitted_load(QEMUFile *f)
 {
+    bool by_address = false;
     uint32_t count;
 
     find_records();
@@ -397,7 +439,7 @@ int falcon_omitted_load(QEMUFile *f)
         return 0;
     }
     for (count = qemu_get_be32(f); count && !qemu_file_get_error(f); count--) {
-        load_record(f);
+        load_record(f, &by_address);
     }
     return qemu_file_get_error(f);
 }

@@ -226,6 +226,7 @@ FalconInfo *qmp_query_falcon(Error **errp)
 
     info->ports = falcon_port_infos();
     info->attached = info->ports != NULL;
+    info->hot_plug = true;
     info->status = run_state();
     info->frozen = falcon_is_frozen();
     info->dirty_log = falcon_dirty_log_active();

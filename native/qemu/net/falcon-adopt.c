@@ -186,6 +186,19 @@ void qmp_falcon_keep_descriptors(int64_t listener, intList *fds, Error **errp)
                        QEMU_THREAD_DETACHED);
 }
 
+bool falcon_keep_port(int tap, Error **errp)
+{
+    QEMU_LOCK_GUARD(&kept.lock);
+    /* The tap, and its new socket. */
+    if (kept.count + kept.ports + 2 > DESCRIPTORS_MAX) {
+        error_setg(errp, "falcon: cannot keep descriptor %d", tap);
+        return false;
+    }
+    kept.fds[kept.count++] = tap;
+    kept.ports++;
+    return true;
+}
+
 /* The handshakes can take seconds, so they are made without the lock. */
 static int take_sockets(int *socks)
 {

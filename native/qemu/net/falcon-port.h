@@ -73,6 +73,9 @@ void falcon_corrupt(FalconPort *port, const FalconRingEnd *end);
 /* falcond has had QEMU keep its descriptors (falcon-adopt.c). */
 bool falcon_outlives_falcond(void);
 
+/* A port is added: hand its tap over too (falcon-adopt.c). */
+bool falcon_keep_port(int tap, Error **errp);
+
 /* The guest has paused without falcond, or runs again (falcon-adopt.c). */
 void falcon_record_file_times(void);
 void falcon_forget_file_times(void);

@@ -549,6 +549,25 @@ void falcon_reattach(const FalconConnection *conns, int count)
     orphaned = false;
 }
 
+/*
+ * A running QEMU may not connect to falcond by name.  So a port is added while
+ * the guest waits for the next falcond, and gets its rings with all others.
+ */
+static bool falcon_open_port(FalconConnection *conn, NetClientState *nc,
+                             const char *path, Error **errp)
+{
+    if (orphaned) {
+        conn->sock = conn->to_falcond = conn->to_qemu = -1;
+        return falcon_keep_port(tap_get_fd(nc), errp);
+    }
+    if (falcon_outlives_falcond()) {
+        error_setg(errp, "falcon: GUEST_WRONG_STATE: a port can be added only "
+                   "before falcon-reattach");
+        return false;
+    }
+    return falcon_connect(conn, path, errp) == 0;
+}
+
 FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
                           bool udp_offloads, FalconTapPoll *tap_poll,
                           Error **errp)
@@ -559,7 +578,7 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
         return NULL;
     }
     port = g_new0(FalconPort, 1);
-    if (falcon_connect(&port->conn, path, errp) < 0) {
+    if (!falcon_open_port(&port->conn, nc, path, errp)) {
         g_free(port);
         falcon_guard_remove();
         return NULL;
@@ -583,7 +602,9 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
     falcon_clock_watch();
     falcon_freeze_init();
     falcon_watch_main_loop();
-    falcon_use_connection(port);
+    if (!orphaned) {
+        falcon_use_connection(port);
+    }
     port->vm_state = qemu_add_vm_change_state_handler(falcon_vm_state, port);
 
     trace_falcon_attached(nc->name, path, port->conn.shm_bytes);
@@ -681,6 +702,9 @@ static FalconRingInfo *falcon_ring_info(const FalconRingEnd *end)
 {
     FalconRingInfo *info = g_new0(FalconRingInfo, 1);
 
+    if (!end->shared) {
+        return info;
+    }
     info->produced_frames = qatomic_read(&end->shared->produced_frames);
     info->consumed_frames = qatomic_read(&end->shared->consumed_frames);
     info->used_bytes = MIN(falcon_ring_used(end), end->capacity);
