@@ -129,6 +129,27 @@ Napi::Value ReceiveDescriptors(const Napi::CallbackInfo& info) {
   return receiver->promise();
 }
 
+// sendDescriptor(socket, fd): writes one space to the socket, with the descriptor.
+Napi::Value SendDescriptor(const Napi::CallbackInfo& info) {
+  const int fd = info[1].ToNumber().Int32Value();
+  char byte = ' ';
+  iovec piece{&byte, sizeof byte};
+  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof fd)> control{};
+  msghdr message{};
+  message.msg_iov = &piece;
+  message.msg_iovlen = 1;
+  message.msg_control = control.data();
+  message.msg_controllen = control.size();
+  cmsghdr* header = CMSG_FIRSTHDR(&message);
+  header->cmsg_level = SOL_SOCKET;
+  header->cmsg_type = SCM_RIGHTS;
+  header->cmsg_len = CMSG_LEN(sizeof fd);
+  std::memcpy(CMSG_DATA(header), &fd, sizeof fd);
+  if (sendmsg(info[0].ToNumber().Int32Value(), &message, MSG_NOSIGNAL | MSG_DONTWAIT) < 0)
+    return Refuse(info.Env(), "send a descriptor");
+  return info.Env().Undefined();
+}
+
 // openPacketSocket(device, etherType): a non-blocking descriptor that reads the device's incoming
 // frames of that type, and writes frames to it.
 Napi::Value OpenPacketSocket(const Napi::CallbackInfo& info) {
@@ -165,6 +186,7 @@ void ExportDescriptors(Napi::Env env, Napi::Object exports) {
   exports.Set("openPacketSocket", Napi::Function::New(env, OpenPacketSocket, "openPacketSocket"));
   exports.Set("netfilterSocket", Napi::Function::New(env, NetfilterSocket, "netfilterSocket"));
   exports.Set("listenAt", Napi::Function::New(env, ListenAt, "listenAt"));
+  exports.Set("sendDescriptor", Napi::Function::New(env, SendDescriptor, "sendDescriptor"));
   exports.Set("receiveDescriptors",
               Napi::Function::New(env, ReceiveDescriptors, "receiveDescriptors"));
 }

@@ -277,6 +277,7 @@ Napi::Value Replica::StartLoad(const Napi::CallbackInfo& info) {
 
 Napi::Value Replica::Close(const Napi::CallbackInfo& info) {
   if (reactor_ != nullptr) reactor_->Stop();
+  if (reactor_ != nullptr && info[0].ToBoolean().Value()) reactor_->LeaveGuest();
   const bool written = reactor_ != nullptr && !reactor_->log_failed();
   Stop();
   return Napi::Boolean::New(info.Env(), written);

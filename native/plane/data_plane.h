@@ -88,6 +88,7 @@ class DataPlane final {
   bool Propose(EntryKind kind, std::span<const std::byte> payload);
   void SetGuest(GuestMode mode, Op boot_op);
   void AdoptGuest(Op boot_op, Op since) { port_.AdoptGuest(boot_op, since); }
+  [[nodiscard]] std::vector<std::byte> LeaveGuest() { return port_.LeaveGuest(); }
   void AttachRings() { port_.AttachRings(); }
   void SetGuestProcess(pid_t process) { port_.SetProcess(process); }
   void SetBuiltin(BuiltinService* builtin) { port_.SetBuiltin(builtin); }

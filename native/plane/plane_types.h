@@ -45,7 +45,8 @@ struct PlaneOptions {
   size_t inflight_entries = 1 << 14;  // most that wait for commit before the tap is held back
   GateOptions gate;
   FlowOptions flows;
-  std::span<std::byte> flow_record;  // of FlowRecordBytes(flows), or empty: see FlowTable::Inherit
+  std::span<std::byte> flow_record;   // of FlowRecordBytes(flows), or empty: see FlowTable::Inherit
+  std::vector<std::byte> left_state;  // the last daemon's GuestPort::LeaveGuest, or empty
   IngressPoolOptions pool;
   LanProbeOptions lan_probe;
   bool keep_unproposed = true;  // lan: flood

@@ -18,10 +18,23 @@
 #include "os/tap.h"
 #include "os/threads.h"
 #include "os/worker_pool.h"
+#include "pages/file_io.h"
 #include "plane/spin_policy.h"
 
 namespace falcon {
 namespace {
+
+// QEMU could make the record of flows as large as it likes.
+constexpr size_t kLeftStateMaxBytes = size_t{1} << 30;
+
+// What the file has from `at` on; empty if that is too much, or cannot be read.
+std::vector<std::byte> ReadBehind(int fd, size_t at) {
+  const auto end = static_cast<size_t>(std::max<off_t>(lseek(fd, 0, SEEK_END), 0));
+  if (end <= at || end - at > kLeftStateMaxBytes) return {};
+  std::vector<std::byte> bytes(end - at);
+  if (ReadOrWriteAll(pread, fd, at, std::span(bytes)) != 0) bytes.clear();
+  return bytes;
+}
 
 constexpr Nanoseconds kPublishInterval = kMillisecond;
 constexpr Nanoseconds kStall = 10 * kMillisecond;
@@ -147,11 +160,21 @@ std::vector<Address> Reactor::TakeSourceAddresses() { return wire_->sources().Ta
 Status Reactor::MapFlowRecord() {
   if (options_.flow_record < 0) return Ok();
   const size_t bytes = FlowRecordBytes(options_.plane.flows);
+  // It is cut off below, since it is valid only until the guest runs again.
+  options_.plane.left_state = ReadBehind(options_.flow_record, bytes);
   if (ftruncate(options_.flow_record, static_cast<off_t>(bytes)) != 0 ||
       !flow_record_.Map(bytes, MAP_SHARED, options_.flow_record))
     return {"GUEST_MEMORY", ErrnoText("map the record of flows", errno)};
   options_.plane.flow_record = flow_record_.bytes();
   return Ok();
+}
+
+void Reactor::LeaveGuest() {
+  if (options_.flow_record < 0 || plane_ == nullptr) return;
+  const std::vector<std::byte> state = plane_->LeaveGuest();
+  // A part of it would not be parsed.
+  static_cast<void>(ReadOrWriteAll(pwrite, options_.flow_record,
+                                   FlowRecordBytes(options_.plane.flows), std::span(state)));
 }
 
 Status Reactor::OpenFabric() {

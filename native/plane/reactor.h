@@ -88,6 +88,8 @@ class Reactor {
 
   Status Start(Notify notify);
   void Stop();  // idempotent; the log is drained and everything closed
+  // After Stop, if the guest is paused and stays: appends its connections to the record of flows.
+  void LeaveGuest();
   [[nodiscard]] bool log_failed() const { return wal_ != nullptr && wal_->failed(); }
 
   // Which RDMA port carries the log; nothing on another fabric.

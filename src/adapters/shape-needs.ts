@@ -1,8 +1,19 @@
 /** Whether this host can run the VM after a change of its shape. It is checked before the change is committed. */
-import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
+import {
+  accessSync,
+  closeSync,
+  constants,
+  existsSync,
+  ftruncateSync,
+  openSync,
+  rmSync,
+  statfsSync,
+  statSync,
+} from 'node:fs';
 import { totalmem } from 'node:os';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 
+import { bounds } from '../lib/bounds.js';
 import { whyNoPort } from '../lib/bridge-port.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
@@ -45,15 +56,36 @@ export function diskObjection(place: DiskPlace): string | null {
     if (!existsSync(path)) {
       const why = whyNotCreated(place, false);
       if (why === null && dirname(path) !== dirname(beside)) accessSync(dirname(path), constants.W_OK);
-      return why === null ? null : `${path} is missing: ${why}`;
+      return why === null ? sizeObjection(place) : `${path} is missing: ${why}`;
     }
     accessSync(path, constants.R_OK | constants.W_OK);
     const found = statSync(path);
     if (!found.isBlockDevice())
-      return found.isFile() && found.size === 0 ? null : `${path} exists, and is not an empty file`;
+      return found.isFile() && found.size === 0
+        ? sizeObjection(place)
+        : `${path} exists, and is not an empty file`;
     if (sizeOf(path) < bytes) return `${path} has ${sizeOf(path)} bytes, and the disk would have ${bytes}`;
     return beginsEmpty(path) ? null : `${path} holds data; zero its first MiB if it may be overwritten`;
   } catch (error) {
     return messageOf(error);
+  }
+}
+
+/** Tries a sparse file of that size, because a replica does not start without its images. Errors: those of the file system. */
+function sizeObjection({ path, bytes }: DiskPlace): string | null {
+  let directory = dirname(path);
+  while (!existsSync(directory)) directory = dirname(directory);
+  const { bavail, bsize } = statfsSync(directory);
+  if (bavail * bsize < bounds.volumeReserveBytes) return `${directory} is full`;
+  const trial = join(directory, `.falcon-trial-${process.pid}`);
+  const file = openSync(trial, 'wx', 0o600);
+  try {
+    rmSync(trial);
+    ftruncateSync(file, bytes);
+    return null;
+  } catch (error) {
+    return `${directory} cannot hold a file of ${bytes / mebibyte} MiB: ${messageOf(error)}`;
+  } finally {
+    closeSync(file);
   }
 }

@@ -42,6 +42,8 @@ const tasks: Readonly<Record<string, Modules>> = {
     'disk remove': () => import('./commands/disks.js'),
     'nic add': () => import('./commands/reshape.js'),
     'nic remove': () => import('./commands/reshape.js'),
+    'cdrom insert': () => import('./commands/cdrom.js'),
+    'cdrom eject': () => import('./commands/cdrom.js'),
     'config check': () => import('./commands/config.js'),
     'config show': () => import('./commands/config.js'),
     reload: () => import('./commands/reload.js'),
@@ -72,6 +74,7 @@ const tasks: Readonly<Record<string, Modules>> = {
   },
   'Recover from faults': {
     boot: () => import('./commands/boot.js'),
+    rescue: () => import('./commands/cdrom.js'),
     recover: () => import('./commands/recover.js'),
     report: () => import('./commands/report.js'),
     dump: () => import('./commands/dump.js'),

@@ -23,7 +23,9 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   doctor: ['falcon doctor shop'],
   selftest: ['falcon selftest --host root@h1 --host root@h2 --witness root@h3'],
   set: ['falcon set shop --memory 8G --cpus 4'],
-  'disk add': ['falcon disk add shop --size 100G'],
+  'disk add': ['falcon disk add shop --size 100G --now'],
+  'cdrom insert': ['falcon cdrom insert shop --iso drivers.iso'],
+  rescue: ['falcon rescue shop --iso rescue.iso'],
   'disk resize': ['falcon disk resize shop --disk disk0 --size 40G'],
   'disk move': [
     'falcon disk move shop --storage /srv/ssd',

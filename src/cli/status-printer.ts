@@ -99,7 +99,27 @@ function hardwareLines(rows: readonly StatusRow[]): string[] {
 
 function pendingLines(rows: readonly StatusRow[]): string[] {
   const pending = (primaryOf(rows) ?? answered(rows)[0])?.shape?.pending;
-  return pending == null ? [] : [`pending until the next boot: ${pending.changes.join(', ')}`];
+  return [
+    ...machineLines(rows),
+    ...(pending == null ? [] : [`pending until the next boot: ${pending.changes.join(', ')}`]),
+  ];
+}
+
+function machineLines(rows: readonly StatusRow[]): string[] {
+  const { cdroms = [], rescue = null, plugging = false } = primaryOf(rows)?.machine ?? {};
+  const boot = rescue?.state === 'pending' ? 'the next boot' : 'this boot';
+  return [
+    ...cdroms.flatMap(({ name, image, label }) =>
+      image === null ? [] : `${name} has ${label ?? 'an image'}`,
+    ),
+    ...(rescue === null ? [] : [`${boot} is from the rescue image ${rescue.label}`]),
+    ...(plugging ? ['a disk or NIC is being added'] : []),
+    ...answered(rows).flatMap(({ node, machine }) =>
+      machine?.failure == null
+        ? []
+        : `${node} has not applied a change, and keeps trying: ${machine.failure}`,
+    ),
+  ];
 }
 
 function endedLines(rows: readonly StatusRow[]): string[] {

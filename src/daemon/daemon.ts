@@ -96,7 +96,7 @@ function whyGuestEnds({ engine, shapes, departure }: Parts, error: FalconError |
   const { keepsMemory, mark } = engine.vm.guest;
   if (error?.code === 'MEMBER_REMOVED' || error?.code === 'MEMBER_REPLACED')
     return { cause: 'order', order: 'remove' };
-  if (shapes.restarts) return { cause: 'hardware-changed' };
+  if (shapes.endsGuest) return { cause: 'hardware-changed' };
   if (keepsMemory) return frozenForGood;
   // Its memory would shorten the next resync, but no daemon follows soon.
   return departure.isFinal && mark === null ? { cause: 'not-adoptable' } : null;
@@ -155,7 +155,8 @@ async function stop(
 ): Promise<void> {
   const { engine, log } = parts;
   if (reason === null) parts.vm.qemu?.leaveToNextDaemon();
-  if (error !== null) engine.stop();
+  // All members restart for a hot-plug, so no other backup could relieve this one.
+  if (error !== null || (parts.shapes.restarts && !parts.shapes.endsGuest)) engine.stop();
   for (const job of jobs) job.stop();
   parts.manager?.stop();
   servers.consoles?.close();
@@ -168,7 +169,7 @@ async function stop(
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest, reason));
   const isStill = (await parts.vm.qemu?.close()) ?? true;
-  const logWritten = log.replica.close();
+  const logWritten = log.replica.close(isStill && engine.vm.guest.mark !== null);
   await engine.idle();
   await parts.stored.memory.idle();
   if (disksWritten && isStill) await engine.vm.seal();

@@ -40,7 +40,7 @@ export async function joinPeers({
     ...(config.fabric === 'verbs' && { rdma: rdmaOptions(config, node, log.replica, isBusy) }),
     isBusy,
     onRerouting: (peer) => engine.onPeerRerouting(peer),
-    terms: () => termsOf(cluster.config, engine.safety.state),
+    terms: () => termsOf(shapes.agreed(cluster.config), engine.safety.state),
     cpus,
     shapes,
     versions: () => spokenFrom(engine.protocolNeeded),

@@ -45,6 +45,7 @@ import { makeGuest, writesOf } from './setup/guest.js';
 import type { Inherited, NodeGuest } from './setup/guest.js';
 import { MemberCpus } from './setup/member-cpus.js';
 import { MemberNames } from './member-names.js';
+import { MediaFollower } from './state/media-files.js';
 import { Members } from './state/members.js';
 import { Tally } from './observe/metrics.js';
 import { nsPerMs } from './setup/native-options.js';
@@ -143,7 +144,13 @@ export class Parts {
     this.disks = hasDisks
       ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, facts)
       : null;
-    this.vm = makeGuest(this.shaped, node, replica, inherited, this.disks?.crashRecord.intents, warn);
+    const record = (): { hasMedia: boolean; isHotPlugged: boolean } => {
+      const { media, shape } = this.engine.vm.record.current;
+      const isHotPlugged = shape?.hotPlug !== undefined && shape.current.id === this.shapes.own?.id;
+      return { hasMedia: media !== undefined, isHotPlugged };
+    };
+    const intents = this.disks?.crashRecord.intents;
+    this.vm = makeGuest(this.shaped, node, replica, inherited, { intents, record, warn });
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],
       disks: this.vm.guest?.disks ?? [],
@@ -238,6 +245,7 @@ export class Parts {
     const { store, forced } = this.log;
     const { members, names, plane, disks, volumes, logger, reporting, speaks, now, warn } = this;
     const view = (): number => this.engine.core.status.view;
+    const media = new MediaFollower(this.stored.cluster.directory, running, this.stored.record.media, warn);
     const stp = new SpanningTree();
     const taps = node.vm ? cardsOf(this.shaped.config.vm).map(({ tap }) => tap) : [];
     return {
@@ -260,9 +268,11 @@ export class Parts {
       },
       keepRecord: (next) =>
         this.shapes.learn(next.shape, async () => {
-          await recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn });
+          const replaced = members.replaced.bind(members);
+          await media.learn(next, () => recordFile.keep(next, { running, replaced, warn }));
           members.follow();
         }),
+      restarts: this.shapes.own && this.shapes,
       keepMembership: (next) => members.keep(next),
       scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
       ...(this.vm.qemu && {

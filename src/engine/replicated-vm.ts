@@ -427,7 +427,7 @@ export class ReplicatedVm {
     else if (transfer.target.cannotFlush && progress.role !== 'leading')
       keeper.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
     this.parts.adoption.tick(now);
-    this.parts.growth.tick(now, record.current);
+    this.parts.machine.tick(now);
     // Frames that the taps received while no primary served are no evidence against a new primary's tap.
     if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
@@ -449,6 +449,8 @@ export class ReplicatedVm {
     const { durable } = this.parts.queue;
     if (transfer.applies) durable?.applying();
     else durable?.tick(now, disks?.content === 'whole', progress.stream.writtenUntil);
+    if (leading !== null && guestIsVm) this.parts.media.followGuest(leading.view);
+    this.parts.hotPlug.tick(now, { survey, leading, guestIsVm, isSyncing: lastSync?.running === true });
     record.tick(now, leading?.view ?? null);
     this.parts.memberChanges.tick(now, progress, leading);
     if (leading !== null) this.parts.voters.tick(leading);
@@ -530,6 +532,7 @@ export class ReplicatedVm {
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
     const here = this.options.canRunGuest && !outdated && (leads || payload[0] !== bootModes.clone);
     if (here) roster.unlogged.booted();
+    this.parts.machine.followRescue();
     keeper.send({ type: 'vm-boot', op, here, view });
   }
 

@@ -144,6 +144,14 @@ export interface LogReader {
   onEntriesSkipped(): void;
 }
 
+/** Restarts this replica with a shape that has one more disk or NIC. Both calls may be repeated after an error. */
+export interface ReplicaRestarts {
+  /** Does what can fail, and leaves the replica as it is. */
+  prepare(shape: Shape): Promise<void>;
+  /** A guest that can be adopted is left to the next run. */
+  restart(shape: Shape): Promise<void>;
+}
+
 export interface EnginePorts {
   readonly plane: DataPlane;
   readonly store: HardStateStore;
@@ -169,6 +177,8 @@ export interface EnginePorts {
    */
   readonly cpuMismatch?: ((peer: NodeId) => string | null) | undefined;
   readonly guest: GuestRunner | null;
+  /** Absent: the VM has no virtual hardware. */
+  readonly restarts?: ReplicaRestarts | undefined;
   /** null: the VM has no disks. */
   readonly disks: DiskNotes | null;
   /** Absent: the volumes are not probed. */

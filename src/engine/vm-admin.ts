@@ -7,10 +7,12 @@ import type { DiskNote } from '../ports/disk-notes.js';
 import type { View } from '../wire/viewstamp.js';
 import type { OutputChecks } from './backups/outputs.js';
 import type { ChangeOutcome } from './members/shared-record.js';
-import type { DiskGrowth } from './sessions/disk-growth.js';
+import type { MachineChange } from './sessions/machine-change.js';
 import type { BootWait } from './types.js';
 import type { VmParts, VmPorts } from './vm-parts.js';
 import type { DiskMarks } from './vm/disk-marks.js';
+import type { HotPlug } from './vm/hot-plug.js';
+import type { MediaOrders } from './vm/media-orders.js';
 import type { MemberOutcome } from './vm/member-changes.js';
 import type { Power, RestartOrder } from './vm/power.js';
 import type { ShapeChange } from './vm/shape-change.js';
@@ -34,8 +36,10 @@ export interface VmStatus {
 }
 
 export class VmAdmin {
-  readonly shape: Pick<ShapeChange, 'pending' | 'order' | 'stage' | 'retire'>;
-  readonly growth: Pick<DiskGrowth, 'has' | 'growAlone' | 'failure'>;
+  readonly shape: Pick<ShapeChange, 'pending' | 'order' | 'stage' | 'hotPlug' | 'retire'>;
+  readonly machine: Pick<MachineChange, 'state' | 'has' | 'growAlone' | 'retry' | 'failure'>;
+  readonly media: Pick<MediaOrders, 'current' | 'change'>;
+  readonly hotPlug: Pick<HotPlug, 'failure'>;
   readonly power: Pick<Power, 'depart' | 'shutDownAlone' | 'hasUnrecordedPress'>;
   readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
   readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
@@ -46,7 +50,9 @@ export class VmAdmin {
     this.parts = parts;
     this.ports = ports;
     this.shape = parts.shape;
-    this.growth = parts.growth;
+    this.machine = parts.machine;
+    this.media = parts.media;
+    this.hotPlug = parts.hotPlug;
     this.power = parts.power;
     this.marks = parts.marks;
     this.outputs = parts.outputs;

@@ -22,10 +22,10 @@ import type { Detection } from './members/detection.js';
 import type { Peers } from './members/peers.js';
 import type { SharedMembership } from './members/shared-membership.js';
 import { SharedRecord } from './members/shared-record.js';
-import { DiskGrowth } from './sessions/disk-growth.js';
 import { SessionDriver } from './sessions/driver.js';
 import { GuestStart } from './sessions/guest-start.js';
 import { LastSync } from './sessions/last-sync.js';
+import { MachineChange } from './sessions/machine-change.js';
 import { branchIdOf } from './sessions/resync-source-steps.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 import { Adoption } from './vm/adoption.js';
@@ -37,7 +37,9 @@ import { DiskRecord } from './vm/disk-record.js';
 import { Guard } from './vm/guard.js';
 import { GuestKeeper } from './vm/guest-keeper.js';
 import { GuestQueue } from './vm/guest-queue.js';
+import { HotPlug } from './vm/hot-plug.js';
 import { LanWatch } from './vm/lan-watch.js';
+import { MediaOrders } from './vm/media-orders.js';
 import { MemberChanges } from './vm/member-changes.js';
 import { Power } from './vm/power.js';
 import { hasImageRoom, Readiness } from './vm/readiness.js';
@@ -168,6 +170,8 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     resyncTurn: parts().backups.turns.report(keeper.state.phase),
     faultAt: parts().guard.faultAt,
     departing: parts().power.isDeparting(now()),
+    machine: parts().machine.digest,
+    restarts: parts().hotPlug.isAnnounced,
   });
   const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
   const reported = { plane, keeper, roster, peers, now, protocolOf, stopped, viewStartOp, host };
@@ -194,7 +198,22 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     keepRecord,
   });
   const shape = new ShapeChange(options.shape ?? null, record);
-  const boots = new Boots(options, { plane, keeper, roster, disks, shape, log, announce, recordDisruption });
+  const media: MediaOrders = new MediaOrders({
+    record,
+    keeper,
+    machine: (): MachineChange => owner.parts().machine,
+  });
+  const boots = new Boots(options, {
+    plane,
+    keeper,
+    roster,
+    disks,
+    shape,
+    media,
+    log,
+    announce,
+    recordDisruption,
+  });
   const power = new Power(options, {
     keeper,
     queue,
@@ -238,7 +257,7 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     log,
     isTransferringLeadership: ports.isTransferringLeadership,
   });
-  return { record, shape, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
+  return { record, shape, media, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
 }
 
 /** Builds the session driver, and the parts that request sessions. */
@@ -263,6 +282,7 @@ function replicationParts(
     protocolOf,
     primary,
     activity: ports.activity,
+    describeMachine: () => machine.description,
     wantsPassive: (peer) => backups.kinds.wantsPassive(peer),
     imagesHaveRoom: (peer) => [readiness.report, peers.report(peer)].every(hasImageRoom),
     captures: (capture) => backups.step({ type: 'captured', ...capture }),
@@ -270,6 +290,18 @@ function replicationParts(
     resynced: owner.resynced,
     disksSynced: (peer) => lastSync?.synced(peer),
   });
+  const { record, shape } = built;
+  const changing = { keeper, record, clock, log, primary, wake: (): void => ports.pace.wake(now()) };
+  const machine: MachineChange = new MachineChange(options, {
+    ...changing,
+    guest,
+    plane,
+    queue,
+    roster,
+    peers,
+    transfer,
+  });
+  const hotPlug: HotPlug = new HotPlug(options, { ...changing, shape, machine, restarts: ports.restarts });
   const barrier = new InputBarrier(self, {
     transfer,
     plane,
@@ -299,6 +331,7 @@ function replicationParts(
     hasDisks: disks !== null,
     recordDisruption: ports.recordDisruption,
     cpuMismatch: ports.cpuMismatch,
+    machineDiffers: (peer) => hotPlug.isAnnounced || machine.differs(peer),
     turnBoard: ports.turnBoard,
     isDurable: ports.isDurable,
     lackInput: () => barrier.lackInput,
@@ -318,9 +351,8 @@ function replicationParts(
       protocolOf,
       primary,
     });
-  const growth = new DiskGrowth({ guest, queue, transfer, clock, log });
   const resyncs = transfer.queue;
   const outputs = new OutputChecks({ ...options.outputs, self }, { plane, guard, resyncs, clock, log, fail });
   const [planned, start] = [new PlannedTransfer(transfer), new GuestStart(options, { keeper, transfer })];
-  return { transfer, barrier, backups, lastSync, growth, outputs, planned, start };
+  return { transfer, barrier, backups, lastSync, machine, hotPlug, outputs, planned, start };
 }

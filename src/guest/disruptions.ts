@@ -16,7 +16,7 @@ export type EndReason =
   | { readonly cause: 'order'; readonly order: 'stop' | 'discard' | 'remove' }
   /** The log has a boot or halt of the VM at `op`. */
   | { readonly cause: 'superseded'; readonly op: Op }
-  /** The VM has halted for a change of its virtual hardware. */
+  /** The VM has halted since the guest's boot, for a change of its virtual hardware or a rescue image. */
   | { readonly cause: 'hardware-changed' }
   /** The log or a majority's disk notes show that the primary of `view` has served. */
   | { readonly cause: 'stale'; readonly view: View }

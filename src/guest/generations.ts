@@ -30,6 +30,13 @@ export function commonGeneration(ours: readonly Branch[], theirs: readonly Branc
   return newest;
 }
 
+/** The history after disks of `sizes` MiB were appended. Members compare those, and only what has changed of the others. */
+export function withAddedDisks(history: DiskHistory, sizes: readonly number[]): DiskHistory {
+  if (sizes.length === 0) return history;
+  const runs = [...history.runs, [sum(history.sizes), sum(sizes), unnumbered] as const];
+  return { ...history, sizes: [...history.sizes, ...sizes], runs };
+}
+
 export class DiskGenerations {
   private branches: readonly Branch[] = [];
   /** The branch of the disks' history that this process has forked, and may extend. */

@@ -22,6 +22,8 @@ export interface ProtectionFacts {
   readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
   /** Returns why a member's CPU cannot run the primary's guest, or null if it can. */
   readonly cpuMismatch?: (node: NodeId) => string | null;
+  /** Whether a member's machine differs from the primary's (machine.ts). */
+  readonly machineDiffers?: (node: NodeId) => boolean;
   /** Members that do not count because of dead links to or from other members (peer-links.ts). */
   readonly cut?: readonly NodeId[];
   /** Voters that could not commit a new view promptly (vote-lag.ts). */
@@ -54,7 +56,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   }));
   const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
   const spareVotes = all.filter(({ votes }) => votes).length - majority;
-  const unready = all.filter(({ reason }) => reason !== undefined && reason.code !== 'CPU_MISMATCH');
+  const unready = all.filter(({ reason, standing }) => reason !== undefined && standing !== 'incompatible');
   const readyVotes = spareVotes - unready.filter(({ votes }) => votes).length;
   const spareGuests = backups - unready.filter(({ node }) => node === self).length;
   const held =
@@ -96,10 +98,21 @@ function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'stan
     causeOf(member.report?.faults ?? []) ??
     (facts.cut?.includes(member.node) === true ? 'PEER_LINK_DOWN' : null);
   if (code !== null) return { standing: 'faulty', reason: { code, detail: unreadyTexts[code] } };
-  const detail = facts.cpuMismatch?.(member.node) ?? null;
-  if (detail !== null) return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
+  const reason = whyIncompatible(member, facts);
+  if (reason !== null) return { standing: 'incompatible', reason };
   const lagMs = facts.lags?.get(member.node) ?? 0;
   return lagMs === 0 ? { standing } : lagging(standing, lagMs);
+}
+
+function whyIncompatible(
+  { node, witness }: RankedMember,
+  facts: ProtectionFacts,
+): NonNullable<Member['reason']> | null {
+  const detail = facts.cpuMismatch?.(node) ?? null;
+  if (detail !== null) return { code: 'CPU_MISMATCH', detail };
+  const differs = !witness && node !== facts.self && facts.machineDiffers?.(node) === true;
+  const code = 'MACHINE_DIFFERS';
+  return differs ? { code, detail: unreadyTexts[code] } : null;
 }
 
 function lagging(standing: MemberStanding, lagMs: Milliseconds): ReturnType<typeof judge> {
@@ -116,9 +129,9 @@ function causeOf(all: readonly MemberFault[]): MemberFault | undefined {
   return all[0] === 'LOG_VOLUME_FAILED' && all.includes('LOG_VOLUME_FULL') ? 'LOG_VOLUME_FULL' : all[0];
 }
 
-/** Whether the member is in sync and its CPU can run the guest, even if its host has a fault. */
+/** Whether the member is in sync and can run the guest, even if its host has a fault. */
 function holdsState(member: RankedMember, facts: ProtectionFacts): boolean {
-  return standingOf(member, facts) === 'in-sync' && (facts.cpuMismatch?.(member.node) ?? null) === null;
+  return standingOf(member, facts) === 'in-sync' && whyIncompatible(member, facts) === null;
 }
 
 function standingOf(

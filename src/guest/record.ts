@@ -1,6 +1,6 @@
 /**
  * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, its
- * virtual hardware (shape), and the schedule of `falcon backup`.
+ * virtual hardware (shape), its CD-ROM images, and the schedule of `falcon backup`.
  *
  * Only log entries change the record. The log is truncated, and is not replayed at a start, so members also
  * store the record and send it to each other. Every part of it is monotonic, so records can be merged in any
@@ -10,6 +10,8 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import { fieldsOf } from '../wire/unpacked.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import { isMediaOrder, laterMedia } from './media.js';
+import type { MediaOrder } from './media.js';
 import { isArchiveRun, isScheduleOrder, later } from './schedule.js';
 import type { ArchiveRun, ScheduleOrder } from './schedule.js';
 import { isLaterOrder, isShapeOrder } from './shape.js';
@@ -51,6 +53,7 @@ export interface ClusterRecord {
   readonly hosts: readonly MemberHost[];
   readonly disks: readonly DiskSize[];
   readonly shape?: ShapeOrder;
+  readonly media?: MediaOrder;
   readonly schedule?: ScheduleOrder;
   readonly backupRun?: ArchiveRun;
 }
@@ -89,10 +92,16 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
     later(known.schedule, other.schedule),
     later(known.backupRun, other.backupRun),
   ];
-  const isSame = shape === known.shape && schedule === known.schedule && backupRun === known.backupRun;
+  const media = laterMedia(known.media, other.media);
+  const isSame =
+    shape === known.shape &&
+    media === known.media &&
+    schedule === known.schedule &&
+    backupRun === known.backupRun;
   if (isSame && power === known.power && hosts.length === 0 && disks.length === 0) return known;
   return {
     ...(shape && { shape }),
+    ...(media && { media }),
     ...(schedule && { schedule }),
     ...(backupRun && { backupRun }),
     power,
@@ -106,13 +115,14 @@ export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
 }
 
 export function isRecordEntry(value: unknown): value is RecordEntry {
-  const { power, hosts, disks, halt, shape, schedule, backupRun } = fieldsOf<RecordEntry>(value);
+  const { power, hosts, disks, halt, shape, media, schedule, backupRun } = fieldsOf<RecordEntry>(value);
   const { view, count, desired, graceMs, pressedBootOp = 0 } = fieldsOf<PowerOrder>(power);
   return (
     areCounts([view, count, graceMs, pressedBootOp]) &&
     desiredStates.some((one) => one === desired) &&
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
     (shape === undefined || isShapeOrder(shape)) &&
+    (media === undefined || isMediaOrder(media)) &&
     (schedule === undefined || isScheduleOrder(schedule)) &&
     (backupRun === undefined || isArchiveRun(backupRun)) &&
     Array.isArray(hosts) &&

@@ -5,6 +5,8 @@
  * The primary then commits the new shape instead of booting. Every member restarts with that shape, and the
  * next primary boots the VM. Members with different shapes refuse each other's connections, so no checkpoint
  * or failover crosses a change.
+ *
+ * A disk or NIC can also be added without a boot (src/engine/vm/hot-plug.ts).
  */
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
@@ -25,6 +27,15 @@ export interface ShapeOrder {
   readonly next: Shape | null;
   /** Ids of the hardware configurations that `current` has replaced, the newest first. */
   readonly earlier: readonly string[];
+  /** Absent: `current` has come with a boot. */
+  readonly hotPlug?: HotPlugState;
+}
+
+export interface HotPlugState {
+  /** The id of the shape that lacks the device. */
+  readonly from: string;
+  /** The VM's guest has the device, and serves. */
+  readonly isComplete: boolean;
 }
 
 /** Sent in the handshake by a member that runs with the virtual hardware `order.current`. */
@@ -56,7 +67,24 @@ export function orderOf(before: ShapeOrder | undefined, current: Shape, next: Sh
     current,
     next: next?.id === current.id ? null : next,
     earlier: earlier.filter((id) => id !== current.id).slice(0, earlierMax),
+    ...(before?.hotPlug && before.current.id === current.id && { hotPlug: before.hotPlug }),
   };
+}
+
+/** The order that gives the running VM, whose shape is `own`, the additional device of `current`. */
+export function hotPlugOrder(
+  before: ShapeOrder | undefined,
+  own: Shape,
+  { current, next }: Pick<ShapeOrder, 'current' | 'next'>,
+): OrderBody {
+  const earlier = [own.id, ...orderOf(before, own, null).earlier].filter((id) => id !== current.id);
+  const hotPlug = { from: own.id, isComplete: false };
+  return { current, next, earlier: earlier.slice(0, earlierMax), hotPlug };
+}
+
+/** Whether a member with the shape `ownId` takes part in a hot-plug that is under way, and has yet to restart. */
+export function awaitsHotPlug(order: ShapeOrder | undefined, ownId: string | undefined): boolean {
+  return order?.hotPlug?.isComplete === false && order.hotPlug.from === ownId;
 }
 
 /**
@@ -89,19 +117,25 @@ export interface OfferFacts {
  * Decides what to do about a peer that connects with other virtual hardware.
  *
  * `adopt`: this member has missed a change. `supersede`: the change reached only a minority, and the VM has
- * continued without it in a later view. A running VM is never stopped for such a change.
+ * continued without it in a later view. A running VM is never stopped for such a change. `join`: a hot-plug is
+ * under way, and the member takes part in it.
  */
-export function judgeOffer({ order, view }: ShapeOffer, own: OfferFacts): 'ignore' | 'adopt' | 'supersede' {
+export function judgeOffer(
+  { order, view }: ShapeOffer,
+  own: OfferFacts,
+): 'ignore' | 'adopt' | 'supersede' | 'join' {
   if (!isLaterOrder(order, own.known) || order.current.id === own.ownId) return 'ignore';
+  if (awaitsHotPlug(order, own.ownId)) return 'join';
   return own.hasGuest && own.view > view ? 'supersede' : 'adopt';
 }
 
 export function isShapeOrder(value: unknown): value is ShapeOrder {
-  const { view, count, current, next, earlier } = (value ?? {}) as Record<keyof ShapeOrder, unknown>;
+  const { view, count, current, next, earlier, hotPlug } = (value ?? {}) as Record<keyof ShapeOrder, unknown>;
   return (
     areCounts([view, count]) &&
     isShape(current) &&
     (next === null || isShape(next)) &&
+    (hotPlug === undefined || isHotPlugState(hotPlug)) &&
     Array.isArray(earlier) &&
     earlier.every((id) => typeof id === 'string')
   );
@@ -110,6 +144,11 @@ export function isShapeOrder(value: unknown): value is ShapeOrder {
 export function isShapeOffer(value: unknown): value is ShapeOffer {
   const { order, view } = (value ?? {}) as Record<keyof ShapeOffer, unknown>;
   return isShapeOrder(order) && areCounts([view]);
+}
+
+function isHotPlugState(value: unknown): boolean {
+  const { from, isComplete } = (value ?? {}) as Record<keyof HotPlugState, unknown>;
+  return typeof from === 'string' && typeof isComplete === 'boolean';
 }
 
 function isShape(value: unknown): boolean {

@@ -32,7 +32,7 @@ export const memberStandings = [
    * The member has a fault (see `reason`), or its guest is frozen, unresponsive, or stalled on a disk error.
    */
   'faulty',
-  /** The member's CPU cannot run the primary's guest. The member only votes and stores the log. */
+  /** The member's CPU or machine cannot run the primary's guest. The member only votes and stores the log. */
   'incompatible',
   'no-guest',
   'witness',

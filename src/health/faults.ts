@@ -81,7 +81,7 @@ export function stallOf({ faults }: Faulty): StoppingFault | undefined {
 }
 
 /** The faults that the primary's protection verdict gives as reasons why a member is not ready. */
-export type UnreadyCode = MemberFault | 'PEER_LINK_DOWN' | 'LOG_LAGGING';
+export type UnreadyCode = MemberFault | 'PEER_LINK_DOWN' | 'LOG_LAGGING' | 'MACHINE_DIFFERS';
 
 export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   QEMU_HUNG: 'its QEMU does not respond',
@@ -96,6 +96,7 @@ export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   TPM_LOST: "its guest's swtpm has exited",
   PEER_LINK_DOWN: 'another member does not receive from it',
   LOG_LAGGING: 'its log lags',
+  MACHINE_DIFFERS: "its disks, NICs or CD-ROM images differ from the primary's",
 };
 
 /**

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
+import type { Readable } from 'node:stream';
 
 import { usedBytes } from '../adapters/host-facts.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
@@ -145,35 +146,41 @@ async function sendPart(
 }
 
 /** Holes of files are not sent. */
-function send(
+async function send(
   ssh: string,
   command: readonly string[],
   files: readonly string[],
   count: (bytes: number) => void,
 ): Promise<void> {
-  const remote = startOn(ssh, ['falcon-host', ...command]);
-  const words = ['--create', '--sparse', ...files];
-  const tar = spawn('tar', words, { stdio: ['ignore', 'pipe', 'ignore'] });
-  // Either process tells by its end what has gone wrong.
-  pipeline(tar.stdout, remote.stdin, () => undefined);
-  tar.stdout.on('data', (chunk: Buffer) => count(chunk.length));
-  const said = keepTail(remote.stderr);
-  remote.stdout.resume();
+  const tar = spawn('tar', ['--create', '--sparse', ...files], { stdio: ['ignore', 'pipe', 'ignore'] });
   const packed = new Promise<void>((resolve, reject) => {
     tar.once('error', reject);
     tar.once('close', (code) =>
       code === 0 ? resolve() : reject(new FalconError('HOST_UNREACHABLE', `tar ended with ${code}`)),
     );
   });
-  const taken = new Promise<void>((resolve, reject) => {
+  // What the other end says explains more than that tar could write no further.
+  const outcomes = await Promise.allSettled([sendTo(ssh, command, tar.stdout, count), packed]);
+  const failed = outcomes.find((outcome) => outcome.status === 'rejected');
+  if (failed !== undefined) throw failed.reason;
+}
+
+/** Runs `falcon-host` there with `content` as its input. It must notice if that is cut short. Errors: those of endOfSsh. */
+export function sendTo(
+  ssh: string,
+  command: readonly string[],
+  content: Readable,
+  count: (bytes: number) => void,
+): Promise<void> {
+  const remote = startOn(ssh, ['falcon-host', ...command]);
+  pipeline(content, remote.stdin, () => undefined);
+  content.on('data', (chunk: Buffer) => count(chunk.length));
+  const said = keepTail(remote.stderr);
+  remote.stdout.resume();
+  return new Promise((resolve, reject) => {
     remote.once('error', (error) =>
       reject(new FalconError('HOST_UNREACHABLE', messageOf(error), { cause: error })),
     );
     remote.once('close', (code) => (code === 0 ? resolve() : reject(endOfSsh(ssh, code, said()))));
-  });
-  // What the other end says explains more than that tar could write no further.
-  return Promise.allSettled([taken, packed]).then((outcomes) => {
-    const failed = outcomes.find((outcome) => outcome.status === 'rejected');
-    if (failed !== undefined) throw failed.reason;
   });
 }

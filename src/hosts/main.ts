@@ -23,6 +23,7 @@ import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn, replicaHere } from './hosted.js';
 import { leaveHost, tidyUnit } from './leave.js';
 import { prepareHost } from './local-host.js';
+import { receiveMedium } from './media-delivery.js';
 import { receive, receiveDisks } from './receive.js';
 import { hostHandlers } from './requests.js';
 import { requestedWords, restrictHandlers } from './restricted.js';
@@ -34,6 +35,7 @@ import { environmentFileOf, environmentText } from './unit.js';
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
        falcon-host receive-disks CLUSTER  then unpacks its disk images into the node's storage
+       falcon-host receive-medium CLUSTER SHA256  stores a CD-ROM image from standard input
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
        falcon-host disks CLUSTER       updates the replica's disks for falcon revert or falcon standby; on this machine: disks DIR NODE
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
@@ -121,6 +123,8 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
     const node = nodeNamed(place.config, rest[0]!);
     return verb === 'watch' ? watchTaps(place, node, false, say) : serveDisks(place, node);
   }
+  if (verb === 'receive-medium' && rest.length === 1)
+    return receiveMedium(clusterIn(name), rest[0]!, process.stdin);
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster, restricted);

@@ -58,7 +58,7 @@ function allowedPaths(): AllowedPaths {
 /** Whether the admin request names a path of this host. Without a list, the daemon takes that for the operator's approval. */
 function namesPath(method: string, params: unknown): boolean {
   const isOneOf = (...methods: readonly AdminMethod[]): boolean => methods.some((one) => one === method);
-  if (isOneOf('reshape', 'backup-target')) return true;
+  if (isOneOf('reshape', 'hot-plug', 'backup-target')) return true;
   if (!isOneOf('fleet', 'fleet-order') || !isRecord(params)) return false;
   const { power, order } = params;
   return power !== undefined || (isRecord(order) && order['type'] === 'add-host');

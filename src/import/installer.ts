@@ -1,4 +1,5 @@
 /** Checks an ISO image from which a system is to be installed. */
+import { isBootableIso } from '../lib/file-kinds.js';
 import type { ImportContext } from './context.js';
 import { checkImage, inspectBootDisk } from './image-check.js';
 import { identify } from './inputs.js';
@@ -8,7 +9,7 @@ import type { NamedFile } from './unpack.js';
 
 const isoSectorBytes = 2048;
 
-/** ISO 9660 puts its primary volume descriptor into sector 16, and El Torito its boot record into the next. */
+/** ISO 9660 puts its primary volume descriptor into sector 16, and another descriptor follows. */
 const descriptors = { offset: 16 * isoSectorBytes, bytes: 2 * isoSectorBytes };
 
 /** Errors: IMAGE_UNUSABLE if it is not a complete, bootable ISO image for x86; INTERRUPTED. */
@@ -22,7 +23,7 @@ export async function checkInstaller(file: NamedFile, context: ImportContext): P
   const image = await checkImage({ ...file, format: 'raw', companions: [] }, context);
   if (image.bytes < descriptors.offset + descriptors.bytes) refuse(`${label} is incomplete`);
   const sectors = await readExtent(image, descriptors, context.scratch.folder(), context.progress);
-  if (!sectors.includes('EL TORITO SPECIFICATION', isoSectorBytes)) refuse(`${label} is not bootable`);
+  if (!isBootableIso(file.path)) refuse(`${label} is not bootable`);
   const bytes = sectors.readUInt32LE(80) * isoSectorBytes;
   if (image.bytes < bytes) refuse(`${label} is incomplete: it has ${image.bytes} of ${bytes} bytes`);
   await inspectBootDisk(image, context);

@@ -166,6 +166,18 @@ export const defaultBounds = {
   diskPulseSlackMs: 3_000,
   /** A backup that protection rests on waits so long, when it is stopped, for another to take its place. */
   drainMs: 2_000,
+  /** A primary changes its machine after its backups, or after this time. Less than `releaseAloneMs`. */
+  machineChangeWaitMs: 700,
+  /** A primary restarts for a hot-plug once its backups have, or after this time. */
+  hotPlugWaitMs: 3_000,
+  /** A command waits so long for all members to have a change, and for the guest to use a new device. */
+  machineChangeMs: 120_000,
+  deviceProbeMs: 10_000,
+  /** For the estimate that a command prints before a hot-plug. The rate is that of a 1 Gb/s link. */
+  hotPlugPauseMs: 5_000,
+  hotPlugResyncMiBPerSecond: 100,
+  /** Of the file name that the cluster record keeps for a CD-ROM image. */
+  mediumLabelMaxChars: 100,
   /** A replica whose guest has so much of the log still to take lets others stand for election first. */
   guestLateEntries: 1024,
   /** A peer that lives and sends no report for so long gets a new connection. */

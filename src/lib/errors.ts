@@ -248,6 +248,11 @@ export const errorTable = {
   RECOVER_REFUSED: { severity: 'error', exit: x.refused, text: 'the recovery was refused' },
   CHANGE_REFUSED: { severity: 'error', exit: x.refused, text: 'the change was refused' },
   CHANGE_ABANDONED: { severity: 'warning', exit: x.timeout, text: 'the change was aborted' },
+  CHANGE_INCOMPLETE: {
+    severity: 'error',
+    exit: x.timeout,
+    text: 'the change is committed, and a member has not applied it',
+  },
   RESTART_NEEDED: {
     severity: 'warning',
     exit: x.failure,

@@ -26,6 +26,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   BOOT_REFUSED:
     '`falcon boot` applies only while a majority runs and the VM waits for a member. Check `falcon status`.',
   CHANGE_ABANDONED: 'A member did not respond in time, and nothing changed. Bring all members up and retry.',
+  CHANGE_INCOMPLETE:
+    'Remove the obstacle that the detail names. The member keeps trying, and `falcon status` shows why it fails.',
   CHANGE_REFUSED: 'Nothing changed. Remove the obstacle that the detail names, and retry.',
   CLUSTER_ELSEWHERE:
     'Use the directory that the detail names. A duplicate of a cluster directory is not a second cluster.',

@@ -118,10 +118,38 @@ export interface GuestSurvival {
   pausedFiles(): readonly FileState[] | null;
 }
 
+export interface DriveImage {
+  readonly name: string;
+  readonly image: string | null;
+}
+
+/** As in src/guest/machine.ts. A new object after every change. */
+export interface DeviceState {
+  readonly drives: readonly DriveImage[];
+  readonly rescue: string | null;
+  readonly unplugged: readonly string[];
+}
+
+/** The drives and devices that can change while a guest runs. Every call may be repeated after an error. */
+export interface GuestDevices {
+  /** Of the guest that runs, or else of the next one. */
+  readonly state: DeviceState;
+  /** Later guests boot from this image, in an extra drive. */
+  setRescue(image: string | null): void;
+  /** Reads the image, unless it has done so before. Errors: MEDIA_INVALID. */
+  verifyImage(image: string): Promise<void>;
+  /** For the guest that runs, which is notified, and for later ones. Errors: MEDIA_INVALID, QMP_FAILED. */
+  changeMedium(drive: DriveImage): Promise<void>;
+  /** Gives an adopted guest the devices that it lacks. Errors: QMP_FAILED. */
+  plug(): Promise<void>;
+}
+
 /** The guest of a replica: QEMU, or the built-in service. */
 export interface GuestRunner extends GuestMemory {
   /** Absent: it ends with its daemon. */
   readonly survival?: GuestSurvival;
+  /** Absent: it has no virtual hardware. */
+  readonly devices?: GuestDevices;
   /**
    * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after the
    * other. `onExit` is called once when the guest ends without having been told to;

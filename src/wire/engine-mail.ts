@@ -66,6 +66,9 @@ export const wideWindowProtocol = 13;
 /** From this protocol on, an active backup can be repaired without a session. */
 export const repairProtocol = 14;
 
+/** From this protocol on, members report their machine, and the cluster record has media and hot-plugs. */
+export const machineProtocol = 14;
+
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',
@@ -157,6 +160,10 @@ export interface HostReport {
   readonly departing: boolean;
   /** As a primary it keeps input out of the log. */
   readonly bypassesLog: boolean;
+  /** A digest of its machine (src/guest/machine.ts); 0: it runs no guest, or does not report that. */
+  readonly machine: number;
+  /** It has the VM's guest, and restarts to add a device (src/engine/vm/hot-plug.ts). */
+  readonly restarts: boolean;
 }
 
 export const noHostReport: HostReport = {
@@ -173,6 +180,8 @@ export const noHostReport: HostReport = {
   recheckedFor: null,
   departing: false,
   bypassesLog: false,
+  machine: 0,
+  restarts: false,
 };
 
 export interface GuestReport extends HostReport {
@@ -268,6 +277,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = adopti
     fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
     fields.push(report.faultAt, report.recheckedFor ?? -1, report.departing, report.bypassesLog);
   }
+  if (protocol >= machineProtocol) fields.push(report.machine, report.restarts);
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
 
@@ -290,7 +300,7 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   // Earlier releases of the protocol end before these.
-  const [turn, fsyncMs, faultAt, recheckedFor, departing, bypassesLog] = fields.slice(8);
+  const [turn, fsyncMs, faultAt, recheckedFor, departing, bypassesLog, machine, restarts] = fields.slice(8);
   if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -311,6 +321,8 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     recheckedFor: isCount(recheckedFor) ? recheckedFor : null,
     departing: departing === true,
     bypassesLog: bypassesLog === true,
+    machine: isCount(machine) ? machine : 0,
+    restarts: restarts === true,
   };
 }
 

@@ -101,6 +101,7 @@ export class Checkers {
     this.noGuestGivenUp();
     for (const node of this.world.nodes) {
       if (!node.alive) continue;
+      this.passive.look(node);
       this.wholeCopies(node);
       this.histories.look(node);
       if (node.seen.outputs > 0) this.collect(node);

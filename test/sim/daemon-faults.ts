@@ -61,7 +61,8 @@ async function allRestart(drill: Drill): Promise<void> {
   await drill.pass(drill.random.below(30));
   const seals = await drill.answer('SIGTERM', Promise.all(nodes.map((node) => engine.leave(node, true))));
   await drill.pass(bounds.farewellMs);
-  crash(drill, nodes);
+  drill.judge.expectIncremental(null);
+  for (const node of nodes) drill.world.killDaemon(node, true);
   for (const seal of seals) await seal();
   await startInTurn(drill);
 }

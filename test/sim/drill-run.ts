@@ -13,6 +13,8 @@ import { hostShutdownNames, hostShutdowns, rebootBeside, rebootDuring } from './
 import type { HostShutdown } from './host-shutdowns.js';
 import { lastingFaultNames, lastingFaults } from './lasting-faults.js';
 import type { LastingFault } from './lasting-faults.js';
+import { changeMachine, changeNames, crashKinds } from './machine-changes.js';
+import type { MachineEpisode } from './machine-changes.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
@@ -46,6 +48,7 @@ export type Episode =
   | { readonly rebootDuring: Operation; readonly afterMs: number }
   | { readonly rebootBeside: GrayName }
   | { readonly lasting: LastingFault }
+  | { readonly machine: MachineEpisode }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -142,6 +145,14 @@ function repairEpisodes(seed: number, { backups, release }: WorldOptions): Episo
   return [{ step: random.pick(repairSteps), victim: random.pick(victims) }];
 }
 
+/** As `sharedEpisodes`. */
+function machineEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 17_000_023);
+  if (random.chance(0.75)) return [];
+  const crash = { step: random.below(24), member: random.below(3), kind: random.pick(crashKinds) };
+  return [{ machine: { change: random.pick(changeNames), ...(random.chance(0.7) && { crash }) } }];
+}
+
 /** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   return drawnPlan(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
@@ -177,6 +188,7 @@ export function drawnPlan(
       ...daemonEpisodes(seed),
       ...pathEpisodes(seed),
       ...shutdownEpisodes(seed),
+      ...machineEpisodes(seed),
     ],
   };
   const plan = { ...drawn, episodes: [...drawn.episodes, ...repairEpisodes(seed, drawn.world)] };
@@ -221,6 +233,7 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
     judge.expectIncremental(null);
     return evidenceFaults[episode.evidence](drill);
   }
+  if ('machine' in episode) return changeMachine(drill, episode.machine);
   if ('daemons' in episode) return daemonFaults[episode.daemons](drill);
   if ('path' in episode) {
     judge.expectIncremental(null);

@@ -7,6 +7,7 @@ import { leave, verdictOf } from './engine.js';
 import { scratchSlot, slotsAPage } from './host-storage.js';
 import { Ledger } from './ledger.js';
 import { ProtectionCheckers } from './protection-checkers.js';
+import { Restarts } from './restarts.js';
 import { World } from './world.js';
 import type { SimNode, WorldOptions } from './world.js';
 
@@ -28,6 +29,7 @@ export class Drill {
   toleratedDeaths = 0;
   /** For anything that must happen. Above the longest retransmission timeout of the simulated TCP. */
   patienceMs = 8000;
+  readonly restarts = new Restarts(this);
   private faultAtMs = -Infinity;
   private interrupts: (() => boolean) | null = null;
 
@@ -71,6 +73,7 @@ export class Drill {
   async pass(forMs: number, reached: () => boolean = () => false): Promise<boolean> {
     for (const end = this.nowMs + forMs; this.nowMs < end;) {
       await this.world.step();
+      this.restarts.step();
       this.judge.check();
       this.ledger.step();
       this.checkers.check();

@@ -25,6 +25,8 @@ import { replaceSector } from '../../src/lib/forced-file.js';
 import { formats } from '../../src/lib/formats.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord, VerifyRecord } from '../../src/transfer/types.js';
+import { followRecord } from './devices.js';
+import { noSpace } from './host-faults.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
 import { backupPolicy, bootTimes, crashRecord, guard, scaled, watchfulGuard } from './settings.js';
@@ -99,7 +101,7 @@ export function makeEngine(
           failingMs: 2000,
           ...(production && transferOptions(id, 'tcp')),
         },
-        machine: 'sim',
+        machine: `sim ${node.machine.running}`,
         files: world.files(id),
         key: () => Uint8Array.from({ length: 32 }, () => random.below(256)),
         recordsMax: 16,
@@ -111,6 +113,7 @@ export function makeEngine(
       lan: { ...settings.lan, deafMs: 200 },
       guard: node.storage === null ? guard : watchfulGuard,
       record: node.record,
+      shape: { id: node.machine.running, spec: '' },
       ...(production && settings),
     },
     {
@@ -155,6 +158,13 @@ export function makeEngine(
         if (decision === 'boot') world.bootsAnew();
       },
       guest: node.guest,
+      restarts: {
+        prepare: () => (node.machine.lacksRoom ? Promise.reject(noSpace()) : Promise.resolve()),
+        restart: async ({ id: configured }) => {
+          await world.writeDirectory(node, replacedFile);
+          Object.assign(node.machine, { configured, restarts: true });
+        },
+      },
       suspectPath: (peer) => world.paths?.suspect(id, peer),
       sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
       volumes: {
@@ -187,6 +197,7 @@ function noteCut(world: World, node: SimNode, agreeOp: number): void {
 
 function keepRecord(node: SimNode, record: ClusterRecord): void {
   const known = node.record?.hosts ?? [];
+  followRecord(node.machine, node.record, record);
   node.record = record;
   for (const { sizeMiB } of record.disks) node.storage!.bytes = sizeMiB * mebibyte;
   for (const host of record.hosts) {

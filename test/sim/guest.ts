@@ -18,6 +18,8 @@ import type {
   GuestRunner,
   GuestSurvival,
 } from '../../src/ports/guest.js';
+import { SimDevices } from './devices.js';
+import type { DeviceWorld } from './devices.js';
 import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;
@@ -25,7 +27,7 @@ const nsPerMs = 1e6;
 /** In a device state. As native/sim_checkpoints.cc. */
 const deviceCountAt = 40;
 
-export interface GuestWorld {
+export interface GuestWorld extends DeviceWorld {
   readonly nowNs: number;
   readonly pages: number;
   faults(): HostFaults;
@@ -81,7 +83,8 @@ export class SimGuest implements GuestRunner {
   disks: readonly DiskPlace[];
   ramPath: string | null = null;
   /** The device state that it has loaded last. That of a session is empty. */
-  devices: Uint8Array = new Uint8Array();
+  deviceState: Uint8Array = new Uint8Array();
+  readonly devices: SimDevices;
   readonly survival: { -readonly [Key in keyof GuestSurvival]: GuestSurvival[Key] } = {
     orphan: null,
     mark: (mark) => (this.mark = mark),
@@ -122,6 +125,7 @@ export class SimGuest implements GuestRunner {
     this.world = world;
     this.random = random;
     this.disks = world.disks;
+    this.devices = new SimDevices(world, (work) => this.later(work));
     this.ramBytes = world.pages * pageBytes;
   }
 
@@ -201,6 +205,7 @@ export class SimGuest implements GuestRunner {
   private adopt({ onEmpty, onExit, onHalt, onDiskError }: GuestCallbacks): AdoptionOutcome {
     if (this.world.faults().adoptionFails) throw new FalconError('QMP_FAILED', 'cannot greet falcond');
     if (this.halted || this.frozen) return { type: 'dead', detail: 'QEMU_LOST it cannot continue' };
+    if (!this.devices.extend()) return { type: 'blocked', detail: 'its devices differ' };
     this.survival.orphan = null;
     onEmpty([]);
     this.world.reattachGuest(this.random.uint32());
@@ -372,7 +377,7 @@ export class SimGuest implements GuestRunner {
 
   loadState(path: string): Promise<{ bytes: number }> {
     return this.stopped(() => {
-      this.devices = this.readState(path);
+      this.deviceState = this.readState(path);
       this.world.loaded();
       return { bytes: 0 };
     });
@@ -400,6 +405,7 @@ export class SimGuest implements GuestRunner {
 
   private fresh(onEmpty: () => void): void {
     this.terminate();
+    this.devices.start();
     onEmpty();
     this.ramPath = this.world.ramPath();
     this.world.startGuest(this.ramPath, this.world.pages, this.random.uint32());
@@ -408,6 +414,7 @@ export class SimGuest implements GuestRunner {
 
   private empty(): void {
     this.world.stopGuest();
+    this.devices.end();
     if (this.ramPath !== null) rmSync(this.ramPath);
     this.ramPath = null;
     this.onExit = this.mark = this.survival.orphan = this.pausedFiles = this.runsAtNs = null;

@@ -79,7 +79,7 @@ export interface NativeSimulation {
       keepsFlowRecord: boolean;
     },
   ): NativeRecovered;
-  kill(node: number, losePower: boolean, keepWire: boolean, keepGuest: boolean): void;
+  kill(node: number, losePower: boolean, keepWire: boolean, keepGuest: boolean, keepFlows: boolean): void;
   loseDisk(node: number): void;
   snapshotLog(node: number): void;
   restoreLog(node: number): void;

@@ -19,9 +19,17 @@ export class PassiveChecker {
   private readonly world: World;
   /** For a guest in a repair, the state in which that began. */
   private readonly passive = new Map<SimNode, { stamp: number; state: SimGuestState } | null>();
+  /** By stamp, the machine of the guest that took the checkpoint. */
+  private readonly machines = new Map<number, string>();
 
   constructor(world: World) {
     this.world = world;
+  }
+
+  /** After every step, so that a stamp is first seen on its source. */
+  look({ seen, guest }: SimNode): void {
+    if (guest !== null && !this.machines.has(seen.stamp))
+      this.machines.set(seen.stamp, guest.devices.description);
   }
 
   has(node: SimNode): boolean {
@@ -76,10 +84,14 @@ export class PassiveChecker {
   }
 
   private stateOf({ id, guest }: SimNode): SimGuestState {
-    return { ...this.world.sim.guestState(id), devices: crc32c(guest!.devices) };
+    return { ...this.world.sim.guestState(id), devices: crc32c(guest!.deviceState) };
   }
 
   private compare(node: SimNode, stamp: number, parts: readonly Part[]): void {
+    assert(
+      this.machines.get(stamp) === node.guest!.devices.description,
+      `checkpoint ${stamp} has crossed a change of the machine of ${node.id}`,
+    );
     this.require(node, this.world.sim.checkpointState(stamp), `checkpoint ${stamp}`, parts);
   }
 

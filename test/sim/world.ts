@@ -27,6 +27,8 @@ import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
 import type { VolumeState } from '../../src/ports/volumes.js';
 import { loadTestAddon } from '../support/test-addon.js';
+import { firstMachine } from './devices.js';
+import type { HostMachine } from './devices.js';
 import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
 import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
@@ -109,6 +111,7 @@ export interface SimNode {
   /** What survives the process. */
   hard: HardState;
   record: EngineOptions['record'];
+  readonly machine: HostMachine;
   seat: Seat;
   started: boolean;
   engine: ReplicaEngine | null;
@@ -231,6 +234,7 @@ export class World {
         rate: 1 + (this.random.float() * 2 - 1) * options.drift,
         hard: { view: 0, votedFor: null, recovering: false },
         record: undefined,
+        machine: firstMachine(),
         seat: firstSeat(options, id),
         started: false,
         engine: null,
@@ -321,6 +325,7 @@ export class World {
     node.paused = false;
     node.started = true;
     node.bootOp = 0;
+    Object.assign(node.machine, { running: node.machine.configured, restarts: false });
     node.guest = node.orphan ?? (this.runsGuest(node.id) ? this.makeGuest(node) : null);
     if (node.orphan !== null && node.faults.hypervisorHangs)
       node.orphan.survival.orphan = { mark: 'unknown' };
@@ -355,12 +360,12 @@ export class World {
     this.endProcess(node, losePower);
   }
 
-  /** SIGKILL for the daemon alone. */
-  killDaemon(node: SimNode): void {
+  /** SIGKILL for the daemon alone. `isClean`: it ends a clean stop, which has paused the guest. */
+  killDaemon(node: SimNode, isClean = false): void {
     this.log(`kill the daemon of ${node.id}`);
     this.unflip(node);
     node.orphan = node.guest?.ramPath == null ? null : node.guest;
-    this.endProcess(node, false);
+    this.endProcess(node, false, isClean && node.orphan?.mark != null && !node.orphan.running);
   }
 
   endOrphan(node: SimNode): void {
@@ -368,7 +373,7 @@ export class World {
     node.orphan = null;
   }
 
-  private endProcess(node: SimNode, losePower: boolean): void {
+  private endProcess(node: SimNode, losePower: boolean, keepsFlows = false): void {
     assert(node.alive, 'a dead process is not killed');
     this.countSyncs(node);
     node.engine?.stop();
@@ -384,7 +389,7 @@ export class World {
     node.alive = false;
     node.diedAtNs = this.nowNs;
     node.bootOp = 0;
-    this.sim.kill(node.id, losePower, this.random.chance(0.5), node.orphan !== null);
+    this.sim.kill(node.id, losePower, this.random.chance(0.5), node.orphan !== null, keepsFlows);
     node.orphan?.recordPause();
     for (const peer of this.nodes) {
       if (peer === node) continue;
@@ -455,6 +460,8 @@ export class World {
         },
         pages: this.pages,
         faults: () => node.faults,
+        machine: node.machine,
+        isHotPlugged: () => node.engine?.vm.record.current.shape?.hotPlug !== undefined,
         killed: () => {
           if (node.faults.hypervisorHangs) this.setFaults(node, { hypervisorHangs: false });
         },

@@ -14,6 +14,11 @@ const code = [
   'f4 ebfd', // halt
 ];
 
+/** The same code for a CD-ROM, from which it counts on the first disk. */
+export function cdromBootCounter(): Buffer {
+  return Buffer.from(['b280', ...code].join('').replaceAll(' ', ''), 'hex');
+}
+
 export function writeBootCounter(path: string): string {
   const disk = Buffer.alloc(4 * mebibyte);
   disk.write(code.join('').replaceAll(' ', ''), 'hex');

@@ -42,7 +42,7 @@ const callers: Readonly<Record<string, readonly string[]>> = {
   // These take a reason.
   [`${keeper}#end`]: [
     ...['daemon/daemon', 'daemon/admin/requests', 'engine/effects', 'engine/replicated-vm'],
-    ...['engine/vm/adoption', 'engine/vm/guard'],
+    ...['engine/vm/adoption', 'engine/vm/guard', 'engine/sessions/machine-change'],
     ...['engine/sessions/passive-guest', 'engine/sessions/resync-target-steps'],
   ],
   [`${keeper}#quarantine`]: ['engine/vm/guard'],

@@ -204,3 +204,12 @@ void t.test('a boot that seems to precede the last writes proves nothing', async
   const { directory, atMs } = await crashedWithPulse(t, (uptime() + 6) * 1000, { bootId: 'earlier' });
   t.equal(new DiskPulse(directory).ranUntil(atMs), atMs + 60_000);
 });
+
+void t.test('after a stop, an added disk is the only one to be compared in full', async (t) => {
+  const { directory, image } = await served(t, 'stop');
+  const places = [image, join(directory, 'added.raw')].map((path, at): DiskPlace => {
+    return { name: ['disk', 'added'][at]!, path, beside: `${path}.copy`, bytes: 2 << 20, bus: 'virtio-blk' };
+  });
+  const runs = [...history.runs, [2, 2, Number.MAX_SAFE_INTEGER]];
+  t.same(new DiskNoteFile(directory, places).sealed, { ...history, sizes: [2, 2], runs });
+});

@@ -184,7 +184,8 @@ void t.test('members whose hardware differs are told in which field', (t) => {
   const withImage = (image: string): object => ({ hardware: { cdroms: [{ name: 'cd', image }] } });
   t.equal(field({ hardware: {} }, {}), 'vm.hardware.machine');
   t.equal(field({ hardware: {} }, { hardware: { rtc: 'localtime' } }), 'vm.hardware.rtc');
-  t.equal(field(withImage(digest), withImage('b'.repeat(64))), 'vm.hardware.cdroms');
+  t.equal(field(withImage(digest), { hardware: { cdroms: [{ name: 'other' }] } }), 'vm.hardware.cdroms');
+  t.equal(field(withImage(digest), withImage('b'.repeat(64))), undefined, 'images change while members vote');
   t.equal(field({ disks: [disk('a', { serial: '1' })] }, { disks: [disk('a')] }), 'vm.hardware.diskSerials');
   t.equal(field({ hardware: { slots: { nic0: 3 } } }, { hardware: {} }), undefined);
   t.end();

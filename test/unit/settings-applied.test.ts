@@ -81,7 +81,7 @@ function guestOf(config: ClusterConfig): { readonly command: string[]; readonly 
   }
   const replica = { tapFds: () => cardsOf(config.vm).map((_, index) => index) } as unknown as NativeReplica;
   const inherited = { orphan: null, flowRecord: 0, silent: null };
-  const { qemu } = makeGuest(cluster, node, replica, inherited, undefined, () => undefined);
+  const { qemu } = makeGuest(cluster, node, replica, inherited, { warn: () => undefined });
   if (qemu === undefined) return null;
   const options = Reflect.get(qemu, 'options') as QemuOptions;
   return { command: commandOf(options), ready: [options.ready, options.readyAfterMs] };

@@ -87,6 +87,7 @@ class Bench {
         disks: null,
         imagesHaveRoom: () => true,
         protocolOf: () => 10,
+        describeMachine: () => 'pc',
         wantsPassive: () => false,
         primary: () => 1,
         disksSynced: () => undefined,
@@ -307,11 +308,11 @@ void t.test('planted: a session that has lost its turn does not pause the guest'
 
 void t.test('planted: a source that ignores a change of the disks does not open a session', async (t) => {
   const bench = new Bench();
-  bench.transfer.betweenSessions(nextTurn);
+  void bench.transfer.betweenSessions(nextTurn, () => true);
   bench.tick(0, true);
   const { source } = bench.transfer['cores'];
   source.facts = { ...source.facts, canBeSource: true };
-  t.throws(() => bench.transfer.ask(peer, 'operator'), /while the disks change/);
+  t.throws(() => bench.transfer.ask(peer, 'operator'), /while the machine changes/);
 });
 
 void t.test('planted: a target that ignores an activation does not prepare its guest', async (t) => {

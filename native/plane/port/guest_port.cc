@@ -83,6 +83,9 @@ void GuestPort::AdoptGuest(Op boot_op, Op since) {
   boot_op_ = boot_op;
   guest_ = GuestMode::kRunning;
   next_flow_tick_ = 0;
+  // Without that state, the connections that FlowTable::Inherit has found are reset.
+  if (PortState left; left.Parse(options_.left_state).ok())
+    static_cast<void>(Load(left, clock_->Now()));
   SpeaksSince(since);
 }
 

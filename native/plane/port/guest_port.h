@@ -61,6 +61,9 @@ class GuestPort final : private FlowSink {
   void SetGuest(GuestMode mode, Op boot_op);
   // The last daemon's guest takes the log from here on. `since`: the entry that allows it.
   void AdoptGuest(Op boot_op, Op since);
+  // At a clean stop, once the guest is paused: the state with which the next daemon's AdoptGuest
+  // keeps its translated connections. Empty: there is none.
+  [[nodiscard]] std::vector<std::byte> LeaveGuest();
   // The rings were made empty for a new guest.
   void AttachRings();
   // The guest is the built-in service: its state is captured and installed with the rest.

@@ -68,6 +68,13 @@ Status GuestPort::AppendState(const Checkpoint* checkpoint, std::span<const std:
   return Ok();
 }
 
+std::vector<std::byte> GuestPort::LeaveGuest() {
+  if (rings_ == nullptr || !running() || !cut_input_.empty()) return {};
+  std::vector<std::byte> state;
+  if (!CaptureState(nullptr, &state, clock_->Now()).ok()) return {};
+  return state;
+}
+
 uint32_t GuestPort::OwesMs(Nanoseconds now) const {
   const FlowCounters counters = flows_->counters();
   uint32_t owes_ms = 0;

@@ -261,8 +261,11 @@ export interface NativeReplica {
     entries: number;
     warmUp: number;
   }): void;
-  /** Returns whether this call has written all of the log. */
-  close(): boolean;
+  /**
+   * Returns whether this call has written all of the log. `leavesGuest`: the guest is paused, and its connections
+   * are saved for the next daemon.
+   */
+  close(leavesGuest?: boolean): boolean;
 }
 
 export interface NativeHostWatcher {
@@ -297,6 +300,8 @@ export interface NativeAddon {
   /** Unix sockets. Errors of these three: VM_LINK. */
   readonly socketPair: () => [number, number];
   readonly listenAt: (path: string) => number;
+  /** Writes one space to the Unix socket, with the descriptor. Errors: VM_LINK. */
+  readonly sendDescriptor: (socket: number, fd: number) => void;
   /** Connects, and resolves to those of the first message. */
   readonly receiveDescriptors: (path: string, limitMs: number) => Promise<number[]>;
   /** A non-blocking socket for NETLINK_NETFILTER. Errors: TAP_OPEN. */

@@ -11,6 +11,7 @@ import { existsSync, fsyncSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
+import { withAddedDisks } from '../../guest/generations.js';
 import { mebibyte } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { forceFile, readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
@@ -94,10 +95,12 @@ export class DiskIdentity {
     const untouched = pairs.every(({ before, disk }) => isUntouched(disk, before));
     const sealed = pairs.map(({ disk }) => disk);
     const same = (untouched || moved) && digestOfNewest(sealed, seal.history) === seal.digest;
-    const sameShape = this.disks.every(
-      (disk, at) => disk === sealed[at] && disk.bytes === seal.history.sizes[at]! * mebibyte,
+    const sameShape = sealed.every(
+      (disk, at) => disk === this.disks[at] && disk.bytes === seal.history.sizes[at]! * mebibyte,
     );
-    return { change: same ? null : 'edited', history: same && untouched && sameShape ? seal.history : null };
+    const added = this.disks.slice(sealed.length).map(({ bytes }) => bytes / mebibyte);
+    const history = same && untouched && sameShape ? withAddedDisks(seal.history, added) : null;
+    return { change: same ? null : 'edited', history };
   }
 
   /** Breaks the seal: from here on the images are written to. Errors: DISK_FAILED. */

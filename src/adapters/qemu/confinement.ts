@@ -57,7 +57,7 @@ type QemuPaths = Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console' | 'readySoc
 /** Errors: those of the file system. */
 export function qemuAccess(vm: QemuPaths): Access {
   const { hardware, uefiVariables, mediaDirectory = '' } = vm;
-  const media = [hardware?.uefiCode, ...(hardware?.cdroms ?? []).map(({ image }) => image)];
+  const media = [hardware?.uefiCode, vm.rescue, ...(hardware?.cdroms ?? []).map(({ image }) => image)];
   const directories = [...new Set(vm.sockets.map((path) => dirname(path)))];
   return {
     read: [

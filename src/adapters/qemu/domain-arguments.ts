@@ -2,7 +2,7 @@
 import { devicesOf, hostMtuOf, isAudioCodec, isDisplay, isNic } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { cdromNode, diskNodeArguments, escaped, tpmArguments, vncArguments } from './qemu-devices.js';
-import type { Devices } from './qemu-devices.js';
+import type { Devices, Layout } from './qemu-devices.js';
 
 interface Backend {
   readonly args: readonly string[];
@@ -85,14 +85,24 @@ function backendOf(device: Settings, id: string, devices: Devices): Backend {
   }
 }
 
-function nicBackend(device: Settings, { macs, netdevs, mtu }: Devices): Backend {
+export function domainNic(device: Settings, { macs, mtu }: Layout): Settings {
+  const size = device['driver'] === 'virtio-net-pci' ? { host_mtu: hostMtuOf(device, mtu) } : {};
+  return { ...device, netdev: `net${macs.indexOf(String(device['mac']))}`, ...size };
+}
+
+export function domainDisk({ drive, ...device }: Settings): Settings {
+  return { ...device, drive: drive!, werror: 'stop', rerror: 'stop' };
+}
+
+function nicBackend(device: Settings, devices: Devices): Backend {
+  const { macs, netdevs } = devices;
   const index = macs.indexOf(String(device['mac']));
   const isVirtio = device['driver'] === 'virtio-net-pci';
   // The guest has negotiated what a host's tap offers.
   const offloads = isVirtio ? ',falcon-udp-offloads=on' : '';
   return {
     args: ['-netdev', `tap,id=net${index},${netdevs[index] ?? ''}${offloads}`],
-    device: { ...device, netdev: `net${index}`, ...(isVirtio && { host_mtu: hostMtuOf(device, mtu) }) },
+    device: domainNic(device, devices),
   };
 }
 
@@ -106,7 +116,7 @@ function driveBackend({ drive, ...device }: Settings, devices: Devices): Backend
   if (disk !== undefined)
     return {
       args: diskNodeArguments(disk),
-      device: { ...device, drive: disk.name, werror: 'stop', rerror: 'stop' },
+      device: domainDisk({ ...device, drive: disk.name }),
     };
   const cdroms = devices.hardware?.cdroms ?? [];
   const index = cdroms.findIndex(({ name }) => name === drive);

@@ -4,6 +4,7 @@ import { Socket } from 'node:net';
 import { basename, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
 import { withoutReadAhead } from '../../lib/processes.js';
 import { SideJob } from '../../lib/side-job.js';
 import type { FileState } from '../../ports/disk-notes.js';
@@ -51,6 +52,8 @@ export class Machine {
   /** It pauses when this daemon is gone. */
   outlivesDaemon: boolean;
   private readonly fds: KeptFds;
+  private readonly monitor: Socket;
+  private readonly logSockets: readonly Socket[];
   private current: GuestNote;
   /** A migration may move the guest elsewhere. */
   mayMigrate: boolean;
@@ -71,6 +74,11 @@ export class Machine {
         ramName: basename(ramPath),
         diskBytes: disks.map(({ bytes }) => bytes),
         limited: [...disks.keys()].filter((at) => isLimited(disks[at]!)),
+        devices: {
+          drives: (options.hardware?.cdroms ?? []).map(({ name, image }) => ({ name, image })),
+          rescue: options.rescue ?? null,
+          unplugged: [],
+        },
         // A package upgrade replaces the binary under a running daemon.
         qemuVersion: qemuVersionOf(options.binary),
         mark: null,
@@ -112,7 +120,8 @@ export class Machine {
     this.core = new CoreDump(options.directory);
     this.dirty = new SharedFile(fds.dirty);
     this.state = new SharedFile(fds.state);
-    this.qmp = new QmpClient(socketOf(fds.monitor), {
+    this.monitor = socketOf(fds.monitor);
+    this.qmp = new QmpClient(this.monitor, {
       // A timeout would cost the guest, which may be the last. The engine's watchdog decides that.
       requestMs: Infinity,
       events: handledEvents,
@@ -138,8 +147,10 @@ export class Machine {
       () => to.onReady(this),
       warn,
     );
-    keepLog(new SideJob('QEMU log', warn), [socketOf(fds.log)], logs.qemu);
-    keepLog(new SideJob('serial console', warn), [socketOf(fds.console)], logs.console, (chunk) =>
+    const [log, serial] = [socketOf(fds.log), socketOf(fds.console)];
+    this.logSockets = [log, serial];
+    keepLog(new SideJob('QEMU log', warn), [log], logs.qemu);
+    keepLog(new SideJob('serial console', warn), [serial], logs.console, (chunk) =>
       this.console.receive(chunk),
     );
   }
@@ -149,10 +160,24 @@ export class Machine {
   }
 
   /** For the next daemon. */
-  record(change: Partial<Pick<GuestNote, 'diskBytes'> & { mark: GuestMark | null }>): void {
+  record(
+    change: Partial<
+      Pick<GuestNote, 'identity' | 'diskBytes' | 'limited' | 'devices'> & { mark: GuestMark | null }
+    >,
+  ): void {
     this.current = { ...this.current, ...change };
     const { current, mayMigrate } = this;
     writeNote(this.fds.note, mayMigrate ? { ...current, mark: null, migratingMark: current.mark } : current);
+  }
+
+  /** Runs a command that takes a descriptor. Only one may run at a time. Errors: QMP_FAILED, VM_LINK. */
+  async executeWith(fd: number, command: string, args: Readonly<Record<string, unknown>>): Promise<unknown> {
+    await this.qmp.execute('query-status');
+    // The descriptor comes with a space, which must not land inside another command.
+    if (!this.monitor.writable || this.monitor.writableLength > 0)
+      throw new FalconError('QMP_FAILED', `${command}: the monitor is busy`);
+    loadNative().sendDescriptor(this.fds.monitor, fd);
+    return this.qmp.execute(command, args);
   }
 
   get pausedFiles(): FileState[] | null {
@@ -191,10 +216,20 @@ export class Machine {
 
   /** Once it has ended. Its memory stays, and its logs are read to their ends. */
   close(): void {
+    this.core.close();
+    this.closeChannels();
+  }
+
+  /** Leaves it running. QEMU has its own copy of every descriptor. */
+  disconnect(): void {
+    for (const socket of this.logSockets) socket.destroy();
+    this.closeChannels();
+  }
+
+  private closeChannels(): void {
     const { note, dirty, state, core, screen } = this.fds;
     this.qmp.close();
     this.readiness.close();
-    this.core.close();
     for (const fd of [note, dirty, state, core, screen]) closeSync(fd);
   }
 }

@@ -36,6 +36,14 @@ const noteSchema = z.object({
   diskBytes: z.array(z.int()),
   /** Indexes of the disks whose places are larger. */
   limited: z.array(z.int()),
+  /** Absent: an earlier release has started it. */
+  devices: z
+    .object({
+      drives: z.array(z.object({ name: z.string(), image: z.string().nullable() })).readonly(),
+      rescue: z.string().nullable(),
+      unplugged: z.array(z.string().regex(/^(disk|nic)\d$/)).readonly(),
+    })
+    .optional(),
   qemuVersion: z.string().nullable(),
   mark: markSchema.nullable(),
   /** The mark, while a migration may move the guest elsewhere. 0.3.0 would resume a guest with `mark`. */

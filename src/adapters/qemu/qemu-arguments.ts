@@ -12,6 +12,7 @@ import {
   driveArguments,
   escaped,
   nicArguments,
+  rescueArguments,
   rngArguments,
   slotOption,
 } from './qemu-devices.js';
@@ -130,6 +131,7 @@ export function qemuArguments(m: QemuMachine): string[] {
     ...(m.user === null ? [] : ['-run-with', `user=${m.user}:${m.user}`]),
     ...firmwareArguments(m.binary),
     ...(m.domain === undefined ? ownMachine(m) : domainMachine(m, m.domain)),
+    ...rescueArguments(m),
     ...['-qmp', `unix:${escaped(m.qmpSocket)},server=on,wait=off`],
   ];
 }
@@ -191,7 +193,7 @@ function boardArguments(m: QemuMachine, ramId: string, ramOptions = ''): string[
     ...(m.hardware?.uuid == null ? [] : ['-uuid', m.hardware.uuid]),
     ...['-m', `${m.memoryMiB}M`],
     ...['-object', `${ram},id=${ramId},size=${m.memoryMiB}M,share=on${ramOptions}`],
-    ...(m.kernel === null || m.initrd === null
+    ...(m.kernel === null || m.initrd === null || m.rescue != null
       ? []
       : ['-kernel', m.kernel, '-initrd', m.initrd, '-append', `${m.append} falcon.ip=${m.address}`]),
     ...(m.uefiVariables === undefined ? [] : uefiArguments(m.uefiVariables, m)),

@@ -2,7 +2,9 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
+import type { Settings } from '../../lib/domain.js';
 import { hotPlugPorts, portsPerSlot, rootPortOf, rootPortSlots, slotsOf } from '../../lib/hardware.js';
 import type { Cdrom, Hardware } from '../../lib/hardware.js';
 import { sizeOf } from '../disks/disk-files.js';
@@ -12,6 +14,8 @@ export interface Devices {
   readonly hardware?: Hardware | undefined;
   /** Where the CD-ROM images are. */
   readonly mediaDirectory?: string;
+  /** The image that the VM boots from, in an extra drive. */
+  readonly rescue?: string | null;
   /** QEMU's VNC server listens here if the VM has a display. */
   readonly vncSocket?: string;
   /** QEMU's descriptor of swtpm's control channel, if the VM has a TPM. */
@@ -24,6 +28,9 @@ export interface Devices {
   /** For each NIC, what follows `tap,id=net0,` in -netdev. */
   readonly netdevs: readonly string[];
 }
+
+/** What the devices that a guest sees follow from. */
+export type Layout = Pick<Devices, 'hardware' | 'disks' | 'macs' | 'mtu'>;
 
 /** Each AHCI controller has six ports: the first four for disks, the other two for CD-ROM drives. */
 const sataPorts = { disks: 4, cdroms: 2 } as const;
@@ -41,13 +48,30 @@ export function isLimited({ path, bytes }: DiskPlace): boolean {
   return sizeOf(path) > bytes;
 }
 
-/** The options that put `device`, one of `slotNames`, into its slot. */
-export function slotOption({ hardware }: Devices, device: string): string {
-  if (hardware === undefined) return '';
+/** The settings that put `device`, one of `slotNames`, into its slot. */
+function slotOf({ hardware }: Layout, device: string): Settings {
+  if (hardware === undefined) return {};
   const slot = slotsOf(hardware).get(device)!;
   const port = rootPortOf(hardware.machine, device, slot);
-  if (port !== null) return `,bus=port${port},addr=0`;
-  return `,bus=${hardware.machine === 'q35' ? 'pcie.0' : 'pci.0'},addr=0x${slot.toString(16)}`;
+  if (port !== null) return { bus: `port${port}`, addr: '0' };
+  return { bus: hardware.machine === 'q35' ? 'pcie.0' : 'pci.0', addr: `0x${slot.toString(16)}` };
+}
+
+/** As `slotOf`, to follow another option. */
+export function slotOption(devices: Devices, device: string): string {
+  return optionText(slotOf(devices, device));
+}
+
+function optionText(settings: Settings): string {
+  const textOf = (value: Settings[string]): string =>
+    typeof value === 'boolean' ? (value ? 'on' : 'off') : escaped(String(value));
+  return Object.entries(settings)
+    .map(([name, value]) => `,${name}=${textOf(value)}`)
+    .join('');
+}
+
+function deviceArguments({ driver, ...settings }: Settings): string[] {
+  return ['-device', `${String(driver)}${optionText(settings)}`];
 }
 
 export function displayArguments(devices: Devices): string[] {
@@ -68,28 +92,30 @@ export function rngArguments(devices: Devices): string[] {
   return devices.hardware?.rng === true ? ['-device', `virtio-rng-pci${slotOption(devices, 'rng')}`] : [];
 }
 
-/** A guest that was loaded is the guest that it was: QEMU must not ask it to announce itself. */
 export function nicArguments(devices: Devices): string[] {
-  const { hardware, macs, mtu, netdevs } = devices;
-  // The guest learns of another size than the ordinary one.
-  const size = mtu === 1500 ? '' : `,host_mtu=${mtu}`;
-  const nics = macs.flatMap((mac, index) => {
-    const common = `netdev=net${index},mac=${mac},romfile=`;
-    const device =
-      hardware?.nicModels[index] === 'e1000e'
-        ? `e1000e,${common}`
-        : `virtio-net-pci,${common},guest_announce=off${size}`;
-    return [
-      ...['-netdev', `tap,id=net${index},${netdevs[index] ?? ''}`],
-      ...['-device', `${device}${slotOption(devices, `nic${index}`)}`],
-    ];
-  });
+  const nics = devices.macs.flatMap((_mac, index) => [
+    ...['-netdev', `tap,id=net${index},${devices.netdevs[index] ?? ''}`],
+    ...deviceArguments(nicDevice(devices, index)),
+  ]);
   return [...(hasDiskPorts(devices) ? [] : rootPortArguments(devices)), ...nics];
 }
 
 /** A port must precede its device. Without hot-plug only NICs have one, and the order of earlier releases stays. */
 function hasDiskPorts({ hardware }: Devices): boolean {
   return hardware !== undefined && hotPlugPorts(hardware).length > 0;
+}
+
+/** A guest that was loaded is the guest that it was: QEMU must not ask it to announce itself. */
+export function nicDevice(devices: Layout, index: number): Settings {
+  const { hardware, macs, mtu } = devices;
+  const common = { netdev: `net${index}`, mac: macs[index]!, romfile: '' };
+  // The guest learns of another size than the ordinary one.
+  const size = mtu === 1500 ? {} : { host_mtu: mtu };
+  const device =
+    hardware?.nicModels[index] === 'e1000e'
+      ? { driver: 'e1000e', ...common }
+      : { driver: 'virtio-net-pci', ...common, guest_announce: false, ...size };
+  return { ...device, ...slotOf(devices, `nic${index}`) };
 }
 
 /** Firmware numbers buses in the order of their ports, so the ports before the last used one exist too. */
@@ -133,11 +159,11 @@ function sataPortOf(kind: keyof typeof sataPorts, index: number): SataPort {
 }
 
 /** The first controller of q35 is part of its chipset. */
-function isBuiltIn({ hardware }: Devices, controller: number): boolean {
+function isBuiltIn({ hardware }: Layout, controller: number): boolean {
   return hardware?.machine === 'q35' && controller === 0;
 }
 
-function sataBus(devices: Devices, { controller, port }: SataPort): string {
+function sataBus(devices: Layout, { controller, port }: SataPort): string {
   return `${isBuiltIn(devices, controller) ? 'ide' : `sata${controller}`}.${port}`;
 }
 
@@ -153,29 +179,32 @@ function sataControllerArguments(devices: Devices): string[] {
     .flatMap((n) => ['-device', `ich9-ahci,id=sata${n}${slotOption(devices, `sata${n}`)}`]);
 }
 
-function bootOption({ hardware, disks }: Devices, name: string): string {
-  if (hardware === undefined) return '';
+function bootIndexOf({ hardware, disks }: Layout, name: string): Settings {
+  if (hardware === undefined) return {};
   const all = [...disks, ...hardware.cdroms].map((drive) => drive.name);
   const position = (hardware.bootOrder.length > 0 ? hardware.bootOrder : all).indexOf(name);
-  // Index 0 belongs to a kernel that is booted directly.
-  return position < 0 ? '' : `,bootindex=${position + 1}`;
+  // Index 0 belongs to a kernel that is booted directly, or to a rescue image.
+  return position < 0 ? {} : { bootindex: position + 1 };
 }
 
 /**
  * The host's page cache is used, which falcond sees too; what the guest flushes is forced. An error, or a lack of room, stops the guest
  * before it hears of that: no other replica's guest would.
  */
-export function diskNodeArguments(place: DiskPlace): string[] {
+export function diskNode(place: DiskPlace, filename = place.path): Record<string, unknown> {
   const { name, path, bytes } = place;
   const isDevice = statSync(path).isBlockDevice();
   const driver = isDevice ? 'host_device' : 'file';
   // What a device returns after a discard is undefined, so a checkpoint would have to read the whole range.
   const discard = isDevice ? 'ignore' : 'unmap';
-  const node = {
-    ...{ driver: 'raw', 'node-name': name, discard, file: { driver, filename: path } },
+  return {
+    ...{ driver: 'raw', 'node-name': name, discard, file: { driver, filename } },
     ...(isLimited(place) ? { size: bytes } : {}),
   };
-  return ['-blockdev', JSON.stringify(node)];
+}
+
+export function diskNodeArguments(place: DiskPlace): string[] {
+  return ['-blockdev', JSON.stringify(diskNode(place))];
 }
 
 /** QEMU keeps the TPM's state on the block node of the same name. */
@@ -184,19 +213,37 @@ export function tpmArguments({ tpmFd }: Devices, disk: string): string[] {
 }
 
 function diskArguments(devices: Devices, place: DiskPlace, index: number): string[] {
-  const { name, bus, serial = name } = place;
-  const drive = `drive=${name},serial=${escaped(serial)},werror=stop,rerror=stop,write-cache=on${bootOption(devices, name)}`;
-  const slot = slotOption(devices, `disk${index}`);
-  const device = {
-    'virtio-blk': ['-device', `virtio-blk-pci,${drive},discard=on${slot}`],
-    'virtio-scsi': [
-      ...['-device', `virtio-scsi-pci,id=scsi-${name}${slot}`],
-      ...['-device', `scsi-hd,bus=scsi-${name}.0,${drive}`],
-    ],
-    sata: ['-device', `ide-hd,bus=${sataBus(devices, sataPortOf('disks', index))},${drive}`],
-    tpm: [...tpmArguments(devices, name), '-device', `tpm-crb,tpmdev=${name}`],
+  return [
+    ...diskNodeArguments(place),
+    ...(place.bus === 'tpm' ? tpmArguments(devices, place.name) : []),
+    ...diskDevices(devices, place, index).flatMap(deviceArguments),
+  ];
+}
+
+/** A disk's controller, if it has one of its own, and the disk. */
+export function diskDevices(
+  devices: Layout,
+  { name, bus, serial = name }: DiskPlace,
+  index: number,
+): Settings[] {
+  const drive = {
+    ...{ drive: name, serial, werror: 'stop', rerror: 'stop', 'write-cache': 'on' },
+    ...bootIndexOf(devices, name),
   };
-  return [...diskNodeArguments(place), ...device[bus]];
+  const slot = slotOf(devices, `disk${index}`);
+  switch (bus) {
+    case 'virtio-blk':
+      return [{ driver: 'virtio-blk-pci', ...drive, discard: true, ...slot }];
+    case 'virtio-scsi':
+      return [
+        { driver: 'virtio-scsi-pci', id: `scsi-${name}`, ...slot },
+        { driver: 'scsi-hd', bus: `scsi-${name}.0`, ...drive },
+      ];
+    case 'sata':
+      return [{ driver: 'ide-hd', bus: sataBus(devices, sataPortOf('disks', index)), ...drive }];
+    case 'tpm':
+      return [{ driver: 'tpm-crb', tpmdev: name }];
+  }
 }
 
 function cdromArguments(devices: Devices, { name, bus, image }: Cdrom, index: number): string[] {
@@ -204,10 +251,23 @@ function cdromArguments(devices: Devices, { name, bus, image }: Cdrom, index: nu
     bus === 'sata'
       ? `ide-cd,bus=${sataBus(devices, sataPortOf('cdroms', index))}`
       : `scsi-cd,bus=cdroms.0,scsi-id=${index}`;
-  const drive = `${device}${bootOption(devices, name)}`;
+  const drive = `${device}${optionText(bootIndexOf(devices, name))}`;
   if (image === null) return ['-device', drive];
   const { nodeName, args } = cdromNode(devices, image, index);
   return [...args, '-device', `${drive},drive=${nodeName},rerror=stop`];
+}
+
+/** Behind all other devices, in the first free slot, so that none of them moves. */
+export function rescueArguments(devices: Devices): string[] {
+  if (devices.rescue == null) return [];
+  const { nodeName, args } = cdromNode(devices, devices.rescue, bounds.guestCdromsMax);
+  const drive = `ide-cd,bus=rescue.0,drive=${nodeName},rerror=stop,bootindex=0`;
+  return ['-device', 'ich9-ahci,id=rescue', ...args, '-device', drive];
+}
+
+/** Disk names have no underscore, so this cannot be one of them. */
+export function cdromNodeName(index: number): string {
+  return `cdrom_${index}`;
 }
 
 export function cdromNode(
@@ -215,8 +275,7 @@ export function cdromNode(
   image: string,
   index: number,
 ): { readonly nodeName: string; readonly args: readonly string[] } {
-  // Disk names have no underscore, so this cannot be one of them.
-  const nodeName = `cdrom_${index}`;
+  const nodeName = cdromNodeName(index);
   const file = { driver: 'file', filename: join(mediaDirectory, image) };
   const node = { driver: 'raw', 'node-name': nodeName, 'read-only': true, file };
   return { nodeName, args: ['-blockdev', JSON.stringify(node)] };

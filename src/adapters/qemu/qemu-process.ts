@@ -32,6 +32,8 @@ export interface SurvivalOptions {
   readonly flowRecord: number;
   /** As in `GuestNote`. */
   readonly identity: string;
+  /** The identities that it would have without its last disk, or without its last NIC. */
+  readonly earlier?: readonly { readonly identity: string; readonly device: string }[];
   /** What the last daemon has left. */
   readonly orphan: Orphan | null;
   /** A peer of the last daemon may still write to the orphan's memory. */
@@ -61,6 +63,11 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly intents?: IntentFiles | undefined;
   /** Absent: QEMU ends with this process. */
   readonly survival?: SurvivalOptions;
+  /**
+   * What the cluster record says now: whether it has the drives' images, and whether this replica's last disk or NIC
+   * was added to the running VM. Absent: neither.
+   */
+  readonly record?: (() => { readonly hasMedia: boolean; readonly isHotPlugged: boolean }) | undefined;
   /** Awaited before each start of QEMU. */
   readonly prepareFiles?: () => Promise<void>;
   /** Gets the failures of the side jobs that read from the guest. */
@@ -130,6 +137,15 @@ export function spawnQemu(
   }
 }
 
+/** Where the data plane listens for QEMU's connection to the rings of a NIC. */
+export function linkSocketOf({ vmSocket }: QemuOptions, card: number): string {
+  return card === 0 ? vmSocket : `${vmSocket}.${card}`;
+}
+
+export function hasOffloads({ offloads = false, hardware }: QemuOptions, card: number): boolean {
+  return offloads && hardware?.nicModels[card] !== 'e1000e';
+}
+
 export function commandOf(options: QemuOptions): string[] {
   const args = qemuArguments({
     ...options,
@@ -137,10 +153,8 @@ export function commandOf(options: QemuOptions): string[] {
     ramPath: `/proc/self/fd/${keptFd('ram')}`,
     tpmFd: firstTapFd + options.tapFds.length,
     netdevs: options.tapFds.map((_fd, card) => {
-      const socket = card === 0 ? options.vmSocket : `${options.vmSocket}.${card}`;
-      const { offloads = false, hardware } = options;
-      const offloaded = offloads && hardware?.nicModels[card] !== 'e1000e';
-      return `fd=${firstTapFd + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
+      const offloads = hasOffloads(options, card) ? ',falcon-offloads=on' : '';
+      return `fd=${firstTapFd + card},falcon=${escaped(linkSocketOf(options, card))}${offloads}`;
     }),
     console: `socket,fd=${childFd.console}`,
     readySocket: childFd.ready,

@@ -19,6 +19,7 @@ import type { GuestChannel } from './guest-channel.js';
 import { GuestMemories } from './guest-memory.js';
 import { announceArrival, awaitArrival } from './incoming.js';
 import type { Handover } from './incoming.js';
+import { LiveDevices } from './live-devices.js';
 import { Machine, qemuLogOf } from './machine.js';
 import type { MachineListener } from './machine.js';
 import type { Orphan } from './orphan.js';
@@ -29,7 +30,14 @@ import { keptFd } from './qemu-process.js';
 import type { QemuOptions } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import { isUnknownCommand } from './qmp.js';
-import { adoptRamFile, holdRamFile, renewRamFile, reserveRamFile, restoreRamName } from './ram-file.js';
+import {
+  adoptRamFile,
+  forgetRamFile,
+  holdRamFile,
+  renewRamFile,
+  reserveRamFile,
+  restoreRamName,
+} from './ram-file.js';
 import type { RamFileOptions } from './ram-file.js';
 import { Reattachment } from './reattach.js';
 import { handlingOf } from './run-states.js';
@@ -70,6 +78,7 @@ export class QemuGuest implements GuestRunner {
     adopt: (callbacks) => this.serial.run(() => this.adopt(callbacks)),
     pausedFiles: () => this.run?.machine.pausedFiles ?? null,
   };
+  readonly devices: LiveDevices;
   private readonly options: QemuOptions;
   private readonly memories: GuestMemories;
   private places: readonly DiskPlace[];
@@ -103,6 +112,7 @@ export class QemuGuest implements GuestRunner {
   constructor(options: QemuOptions) {
     this.options = options;
     this.places = options.disks;
+    this.devices = new LiveDevices(options, () => this.run?.machine ?? null);
     this.memories = new GuestMemories(this.ramOptions);
     this.qemuVersion = qemuVersionOf(options.binary);
     for (const path of [options.binary, options.kernel, options.initrd]) {
@@ -246,7 +256,7 @@ export class QemuGuest implements GuestRunner {
         return base ?? this.memories.make(false);
       };
       try {
-        const run = await this.launch(callbacks, ['-S'], memory);
+        const run = await this.launch(callbacks, ['-S'], memory, false);
         await this.emptyMachine(run, base === null ? old : 'in-place');
       } finally {
         await old?.close();
@@ -282,17 +292,24 @@ export class QemuGuest implements GuestRunner {
     callbacks: GuestCallbacks,
     more: readonly string[],
     memory: () => Promise<string>,
+    boots = true,
   ): Promise<Run> {
     await this.end();
     this.held = false;
     callbacks.onEmpty();
+    const drives = await this.devices.beforeStart(boots);
     await this.options.prepareFiles?.();
     this.findVariables();
     const ramPath = await memory();
     const args = [...more, ...(callbacks.onHalt === undefined ? [] : ['-no-shutdown'])];
     let machine: Machine;
     try {
-      machine = Machine.start({ ...this.options, disks: this.places }, ramPath, args, this.listener);
+      machine = Machine.start(
+        { ...this.options, ...drives, disks: this.places },
+        ramPath,
+        args,
+        this.listener,
+      );
     } catch (error) {
       this.memories.release(ramPath, false);
       await this.memories.settled();
@@ -344,6 +361,7 @@ export class QemuGuest implements GuestRunner {
     this.held = true;
     const machine = Machine.adopt(this.options, orphan, ramPath ?? '', this.listener);
     this.watch(machine, nobody).isBase = ramPath !== null;
+    this.devices.inherit(machine);
     this.reattachment = new Reattachment(machine, orphan, this.options);
     this.survival.orphan = { mark: machine.note.mark };
   }
@@ -351,7 +369,9 @@ export class QemuGuest implements GuestRunner {
   private async adopt(callbacks: GuestCallbacks): Promise<AdoptionOutcome> {
     const run = this.running;
     const { machine } = run;
-    const outcome = await this.reattachment!.attempt(callbacks);
+    const outcome = await this.reattachment!.attempt(callbacks, () =>
+      this.devices.extend(machine, this.places),
+    );
     if (outcome.type !== 'attached') return outcome;
     // What the last daemon had set for its sessions. The dirty log may be off already.
     await Promise.all([
@@ -392,9 +412,21 @@ export class QemuGuest implements GuestRunner {
       ),
       sleep(bounds.guestStopMs).then(() => false),
     ]);
+    this.letGo();
     this.memories.dropBase();
     await this.memories.settled();
     return isStill;
+  }
+
+  /** The next daemon may run in this process, and must be the only reader of the guest's channels. */
+  private letGo(): void {
+    const { run } = this;
+    if (run === null || !this.leavesGuest) return;
+    this.run = null;
+    if (run.readyTimer !== null) clearTimeout(run.readyTimer);
+    this.reattachment?.close();
+    run.machine.disconnect();
+    forgetRamFile(run.machine.ramPath);
   }
 
   private async end(): Promise<void> {

@@ -66,6 +66,13 @@ export function adoptRamFile(
   return join(directory, entry);
 }
 
+/** Closes this process's descriptor of a memory that its QEMU keeps. */
+export function forgetRamFile(path: string): void {
+  const fd = held.get(path);
+  held.delete(path);
+  if (fd !== undefined) closeSync(fd);
+}
+
 /** For those who open it by name: the data plane, and peers on the fabric `shm`. Errors: those of the file system. */
 export function restoreRamName(path: string): void {
   const fd = ramDescriptor(path);

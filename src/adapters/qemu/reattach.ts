@@ -21,11 +21,11 @@ export class Reattachment {
     this.links = links;
   }
 
-  /** Errors: QMP_FAILED, VM_LINK. */
-  async attempt({ onEmpty }: GuestCallbacks): Promise<AdoptionOutcome> {
+  /** `fits`: whether the guest has this replica's disks and NICs, after adding what it may. Errors: QMP_FAILED, VM_LINK. */
+  async attempt({ onEmpty }: GuestCallbacks, fits: () => Promise<boolean>): Promise<AdoptionOutcome> {
     const { machine, options } = this;
     const { survival, handover, tapFds } = options;
-    if (machine.ramPath === '' || machine.note.identity !== survival?.identity)
+    if (machine.ramPath === '' || survival === undefined || !(await fits()))
       return blocked(
         'the configuration differs from its virtual hardware or disk paths: undo that change, and restart the replica',
       );
@@ -40,7 +40,10 @@ export class Reattachment {
       return blocked(`its QEMU is in the state ${String(status)}`);
     if (machine.mayMigrate) await machine.allowMigration(false);
     if (!this.isLinked) {
-      if (this.links.length === 0) this.links = await renewLinks(survival.socket, tapFds.length);
+      if (this.links.length !== tapFds.length) {
+        this.close();
+        this.links = await renewLinks(survival.socket, tapFds.length);
+      }
       onEmpty(this.links);
       this.close();
       await machine.qmp.execute('falcon-reattach');

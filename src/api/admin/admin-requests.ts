@@ -22,6 +22,11 @@ import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, Veri
 import { shapeSchema } from '../directory/vm-shape.js';
 
 const none = z.object({});
+const image = z
+  .string()
+  .regex(/^[0-9a-f]{64}$/)
+  .describe("The image's SHA-256.");
+
 const done = returns<object>('`{}`');
 const members = returns<Membership>('the new membership');
 const backup = z.string().describe('The backup, by its name.');
@@ -325,6 +330,44 @@ export const adminRequests = {
         .describe('With `commit`: the id of the pending shape, else of the running one.'),
     }),
     result: done,
+  },
+  'check-medium': {
+    description: 'Checks that this host has a CD-ROM image intact, or else has room for it.',
+    params: z.object({ image, bytes: z.int().nonnegative().describe('Its size.') }),
+    result: returns<{ readonly present: boolean }>('`{present}`'),
+  },
+  'change-medium': {
+    description: 'On the primary: commits the image of a CD-ROM drive, or a rescue image for the next boot.',
+    params: z.object({
+      drive: z.string().nullable().describe("The drive's name. `null`: the rescue drive."),
+      medium: z
+        .object({ image, label: z.string().max(bounds.mediumLabelMaxChars).describe('A name for people.') })
+        .nullable()
+        .describe('`null`: none.'),
+    }),
+    result: done,
+  },
+  'release-medium': {
+    description: "Deletes this host's copy of a CD-ROM image, unless the VM uses it.",
+    params: z.object({ image }),
+    result: done,
+  },
+  'hot-plug': {
+    description: 'One step of `falcon disk add --now` or `nic add --now`, after the `check` of `reshape`.',
+    params: z.object({
+      step: z
+        .enum(['check', 'commit'])
+        .describe('`check`: only check this host. `commit`: on the primary, commit it.'),
+      shape: shapeSchema.describe('The running shape with one more device.'),
+      next: shapeSchema.nullable().describe('The shape that then waits for the next boot.'),
+      base: z.string().describe('The id of the pending shape, else of the running one.'),
+    }),
+    result: done,
+  },
+  'probe-device': {
+    description: 'Whether the guest has set up a hot-plugged device. `null`: that cannot be seen.',
+    params: z.object({ device: z.string().describe('Like `disk1` or `nic1`, by its position.') }),
+    result: returns<{ readonly used: boolean | null }>('`{used}`'),
   },
   config: {
     description: 'Report the configuration that the daemon runs with.',

@@ -7,6 +7,7 @@ export { isRunning } from '../../guest/verdict.js';
 export {
   deltaBackupProtocol,
   diskChangeProtocol,
+  machineProtocol,
   sparePortProtocol,
   verdictProtocol,
 } from '../../wire/engine-mail.js';

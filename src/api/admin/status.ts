@@ -10,6 +10,7 @@ import type { GuestUsage } from '../../lib/guest-usage.js';
 import type { ReleaseMode } from '../../lib/release-mode.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 import type { BackupsStatus } from '../config/backups.js';
+import type { MachineStatus } from './machine-status.js';
 import type { ShapeStatus } from '../directory/vm-shape.js';
 import type { PathStatus } from '../../paths/pairs.js';
 
@@ -409,6 +410,8 @@ export interface ReplicaStatus {
   readonly schedule?: ScheduleStatus;
   /** Absent: an older release, or no virtual hardware. */
   readonly shape?: ShapeStatus | undefined;
+  /** Absent: an older release, a witness, or no virtual hardware. */
+  readonly machine?: MachineStatus | undefined;
   /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */
   readonly cpu?: Vcpu;
   /** null: the VM has none, or runs no guest here. */

@@ -9,6 +9,7 @@ import {
   parseNodePath,
   parseSize,
 } from '../../lib/typed-values.js';
+import { hotPlug } from '../../operations/hardware/hot-plug.js';
 import { reshapeVm } from '../../operations/hardware/reshape.js';
 import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
 import type { ShapeEdit } from '../../operations/hardware/shape-edits.js';
@@ -21,6 +22,18 @@ const atNextBoot =
 function running(editOf: (options: Options) => ShapeEdit | null): Command['run'] {
   return async (directory, options, output) => {
     await reshapeVm(directory, editOf(options), output);
+    return exitCodes.ok;
+  };
+}
+
+const now = {
+  type: 'boolean',
+  help: 'hot-plug it: the guest pauses briefly, and protection lapses until the backups are resynced',
+} as const;
+
+function adding(editOf: (options: Options) => ShapeEdit): Command['run'] {
+  return async (directory, options, output) => {
+    await (options.flag('now') ? hotPlug : reshapeVm)(directory, editOf(options), output);
     return exitCodes.ok;
   };
 }
@@ -48,8 +61,8 @@ export const set: Command = {
 
 export const diskAdd: Command = {
   name: 'disk add',
-  summary: 'give the VM another, empty disk at its next boot',
-  about: `No other device moves. The guest sees the disk's name as its serial number.\n${atNextBoot}`,
+  summary: 'give the VM another, empty disk, now or at its next boot',
+  about: `No other device moves. The guest sees the disk's name as its serial number. Without --now:\n${atNextBoot}`,
   options: {
     size: { type: 'string', value: 'SIZE', help: 'like 40G' },
     name: { type: 'string', value: 'NAME', help: 'of the disk [disk1, disk2 and so on]' },
@@ -60,8 +73,9 @@ export const diskAdd: Command = {
       value: 'NODE=PATH',
       help: "a new file or an empty block device on that node's host [an image in the node's directory]",
     },
+    now,
   },
-  run: running((options) =>
+  run: adding((options) =>
     addDisk({
       sizeMiB: parseSize(options.needed('size'), '--size'),
       name: options.value('name'),
@@ -73,8 +87,8 @@ export const diskAdd: Command = {
 
 export const nicAdd: Command = {
   name: 'nic add',
-  summary: 'give the VM another NIC at its next boot',
-  about: `No other device moves. The guest configures the NIC itself.\n${atNextBoot}`,
+  summary: 'give the VM another NIC, now or at its next boot',
+  about: `No other device moves. The guest configures the NIC itself. Without --now:\n${atNextBoot}`,
   options: {
     bridge: {
       type: 'string',
@@ -85,8 +99,9 @@ export const nicAdd: Command = {
     mac: { type: 'string', value: 'MAC', help: 'its MAC address [a random one]' },
     address: { type: 'string', value: 'ADDRESS/BITS', help: 'the address that the guest gives it' },
     model: { type: 'string', choices: nicModels, fallback: 'virtio-net', help: 'the device' },
+    now,
   },
-  run: running((options) => {
+  run: adding((options) => {
     const [mac, address] = [options.value('mac'), options.value('address')];
     return addNic({
       mac: mac === null ? null : parseMac(mac, '--mac'),

@@ -11,6 +11,14 @@ import { noteDisksEqual } from '../archive/chains.js';
 import { archiveHandlers } from '../archive/requests.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
+import {
+  changeMedium,
+  checkMedium,
+  hotPlug,
+  machineStatus,
+  probeDevice,
+  releaseMedium,
+} from './machine-requests.js';
 import { replaceMember } from './member-replace.js';
 import { memberHandlers } from './member-requests.js';
 import type { Parts } from '../parts.js';
@@ -37,7 +45,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
   const { guest, qemu = null } = parts.vm;
   const self = parts.members.self.index;
   return {
-    status: () => ({ ...replicaStatus(sources()), shape: shapes.status }),
+    status: () => ({ ...replicaStatus(sources()), shape: shapes.status, machine: machineStatus(parts) }),
     verdict: () => parts.relay.ask(),
     agent: (params) => askAgent({ vm: engine.vm, agent: () => qemu?.agent ?? null }, params),
     shutdown: () => {
@@ -64,6 +72,11 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
     reshape: (params) =>
       reshape({ ...cluster, config: running.current }, node.name, engine, shapes.paths, params),
+    'check-medium': (params) => checkMedium(parts, params),
+    'change-medium': (params) => changeMedium(parts, params),
+    'release-medium': (params) => releaseMedium(parts, params),
+    'hot-plug': (params) => hotPlug(parts, params),
+    'probe-device': (params) => probeDevice(parts, params),
     events: ({ from }) => eventsFrom(journal.read(), from),
     report: (params) => {
       report(engine, params, now());

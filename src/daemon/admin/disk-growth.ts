@@ -39,17 +39,17 @@ export async function growDisk(
   // Nothing has been changed so far, on any host.
   if (step === 'room') return { sizeMiB };
   const { record } = engine.vm;
-  const { growth } = engine.vm.admin;
+  const { machine } = engine.vm.admin;
   if (step === 'commit') {
     if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
     demandDone(
       await record.commit({ disks: [{ name: disk, sizeMiB }] }, engine.core.status.view),
       'CHANGE_REFUSED',
     );
-  } else growth.growAlone(disk, sizeMiB);
-  const grown = (): Promise<boolean> => Promise.resolve(growth.has(disk, sizeMiB));
+  } else machine.growAlone(disk, sizeMiB);
+  const grown = (): Promise<boolean> => Promise.resolve(machine.has(disk, sizeMiB));
   if (!(await waitUntil(grown, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.tickMs })))
-    throw new FalconError('DISK_FAILED', growth.failure ?? `${node.name} is in a resync; try again later`);
+    throw new FalconError('DISK_FAILED', machine.failure ?? `${node.name} is in a resync; try again later`);
   if (step !== 'commit') await ports.running.change((before) => grownConfig(before, disk, sizeMiB));
   return { sizeMiB };
 }

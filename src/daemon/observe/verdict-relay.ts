@@ -25,7 +25,13 @@ export interface Relayed {
   readonly usage?: GuestUsage;
 }
 
-const reasonCodes = ['CPU_MISMATCH', 'PEER_LINK_DOWN', 'LOG_LAGGING', ...memberFaults] as const;
+const reasonCodes = [
+  'CPU_MISMATCH',
+  'PEER_LINK_DOWN',
+  'LOG_LAGGING',
+  'MACHINE_DIFFERS',
+  ...memberFaults,
+] as const;
 const reasonSchema = z.object({ code: z.enum(reasonCodes), detail: z.string() });
 
 const verdictSchema = z.object({
@@ -66,6 +72,7 @@ const newerWords = [
   'disconnected',
   'ADOPTION_BLOCKED',
   'TPM_LOST',
+  'MACHINE_DIFFERS',
 ];
 
 function toldTo({ knows }: Mail, verdict: Verdict<string> | null): Verdict<string> | null {

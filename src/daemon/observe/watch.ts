@@ -70,6 +70,8 @@ export function probeService(
       engine.role === 'primary' &&
       engine.serves &&
       !engine.vm.guest.has('starting') &&
+      // A rescue system does not run the VM's service.
+      engine.vm.admin.machine.state.rescue === null &&
       engine.vm.blockedPort === null,
     failed: (detail, answered) => inEngine(() => engine.vm.guard.probeFailed(now(), detail, answered)),
     recovered: () => inEngine(() => engine.vm.guard.recovered(now(), 'probe')),

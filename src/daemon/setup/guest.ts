@@ -9,7 +9,6 @@ import { probeCpu } from '../../adapters/qemu/cpu-probe.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { guestUser } from '../../adapters/qemu/guest-user.js';
 import { KvmGuest } from '../../adapters/qemu/kvm-guest.js';
-import { MediaCheck } from '../../adapters/qemu/media.js';
 import { loadNative } from '../../adapters/addon/native.js';
 import type { NativeReplica } from '../../adapters/addon/native.js';
 import { readPausedFiles, takeOrphan } from '../../adapters/qemu/orphan.js';
@@ -29,11 +28,9 @@ import type { NodeConfig } from '../../api/config/config.js';
 import { cardsOf } from '../../api/config/vm-config.js';
 import type { HardwareStatus } from '../../api/admin/status.js';
 import { dependsOnHost } from '../../lib/cpu.js';
+import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFileAsync } from '../../lib/forced-file.js';
-import { mediaOf } from '../../lib/hardware.js';
-import type { Warn } from '../../lib/side-job.js';
-import type { IntentFiles } from '../../ports/disk-notes.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { CpuSource } from './member-cpus.js';
 
@@ -53,6 +50,7 @@ export interface NodeGuest {
     | 'canGrow'
     | 'console'
     | 'allowMigration'
+    | 'devices'
     | 'disks'
     | 'execute'
     | 'leaveToNextDaemon'
@@ -96,8 +94,7 @@ export function makeGuest(
   node: NodeConfig,
   replica: NativeReplica,
   inherited: Inherited,
-  intents: IntentFiles | undefined,
-  warn: Warn,
+  { intents, record, warn }: Pick<QemuOptions, 'intents' | 'record' | 'warn'>,
 ): NodeGuest {
   const { vm } = cluster.config;
   if (!node.vm) return { guest: null, machine: 'none', hardware: null };
@@ -107,14 +104,17 @@ export function makeGuest(
   const macs = cardsOf(vm).map(({ mac }) => mac);
   const paths = nodePaths(cluster.directory, node.name);
   const media = mediaDirectory(cluster.directory);
-  const check = new MediaCheck(media);
   const template = hardware?.uefiVariables == null ? uefi.variables : join(media, hardware.uefiVariables);
   // A mail has no room for a long list of features.
   const model = digestOf(modelOf(vm));
   // Nothing for those that there were before.
   const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
-  const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const machineWith = (nics: readonly string[]): string =>
+    `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${nics.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const machine = machineWith(macs);
   const disks = diskPlaces(cluster, node);
+  const identityOf = (nics: readonly string[], places: readonly DiskPlace[]): string =>
+    digestOf(JSON.stringify([machineWith(nics), cpus, places.map(({ name, path }) => [name, path])]));
   const { silent, ...survivor } = inherited;
   const unconfined = whyUnconfined(files.binary);
   if (unconfined !== null) warn(`QEMU_UNCONFINED: ${unconfined.detail}`);
@@ -124,6 +124,7 @@ export function makeGuest(
     ...{ accelerator, cpus, cpuModel, memoryMiB },
     disks,
     intents,
+    record,
     append: kernelAppend(files.kernel ?? '', vm.append),
     ready: vm.ready,
     panicDevice: vm.panicDevice,
@@ -137,7 +138,6 @@ export function makeGuest(
     mediaDirectory: media,
     vncSocket: paths.vncSocket,
     prepareFiles: async () => {
-      await check.verify(mediaOf(vm));
       if (vm.firmware === 'uefi') await createUefiVariables(paths.uefi, template);
     },
     macs,
@@ -148,7 +148,11 @@ export function makeGuest(
     survival: {
       ...survivor,
       socket: paths.orphanSocket,
-      identity: digestOf(JSON.stringify([machine, cpus, disks.map(({ name, path }) => [name, path])])),
+      identity: identityOf(macs, disks),
+      earlier: [
+        { identity: identityOf(macs, disks.slice(0, -1)), device: `disk${disks.length - 1}` },
+        { identity: identityOf(macs.slice(0, -1), disks), device: `nic${macs.length - 1}` },
+      ],
       hasLateWriters: cluster.config.fabric === 'shm',
     },
     directory: paths.directory,

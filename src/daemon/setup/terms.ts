@@ -88,13 +88,19 @@ function hardwareTerms({ hardware, disks, domain }: QemuVmConfig): Terms {
     ...(serials.some((serial) => serial !== null) ? { diskSerials: serials } : {}),
     ...(domain && { domain }),
   };
-  return Object.fromEntries(
-    Object.entries(fields).map(([field, value]) => {
-      const json = JSON.stringify(value);
-      const digest = createHash('sha256').update(json).digest('hex').slice(0, 12);
-      return [`vm.hardware.${field}`, json.length <= 40 ? json : `digest ${digest}`];
-    }),
-  );
+  const terms = Object.entries(fields).map(([field, value]): [string, string] => [
+    `vm.hardware.${field}`,
+    termOf(value),
+  ]);
+  if (hardware === undefined || hardware.cdroms.length === 0) return Object.fromEntries(terms);
+  // Images change while the VM runs. Earlier releases compare them here.
+  const drives = either(termOf(hardware.cdroms), termOf(hardware.cdroms.map(({ name, bus }) => [name, bus])));
+  return { ...Object.fromEntries(terms), 'vm.hardware.cdroms': drives };
+}
+
+function termOf(value: unknown): string {
+  const json = JSON.stringify(value);
+  return json.length <= 40 ? json : `digest ${createHash('sha256').update(json).digest('hex').slice(0, 12)}`;
 }
 
 /** They may be long: a digest tells whether they are the same. */

@@ -2,11 +2,15 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { requireNeeds } from '../../adapters/shape-needs.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { needsOf } from '../../api/directory/shape-needs.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import type { ShapeStatus } from '../../api/directory/vm-shape.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import { followsOrder, judgeOffer } from '../../guest/shape.js';
+import type { ReplicaRestarts } from '../../engine/types.js';
+import { awaitsHotPlug, followsOrder, judgeOffer } from '../../guest/shape.js';
 import type { Shape, ShapeOffer, ShapeOrder } from '../../guest/shape.js';
 import { messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
@@ -22,23 +26,26 @@ export interface ShapePorts {
   readonly log: (level: 'info' | 'error', text: string) => void;
 }
 
-export class ShapeFollower {
+export class ShapeFollower implements ReplicaRestarts {
   /** undefined: the VM has no virtual hardware. */
   readonly own: Shape | undefined;
   /** The process before this one stopped for a change of the shape. */
   readonly reshaped: boolean;
   readonly paths: CheckedPaths;
   private readonly place: ClusterPlace;
+  private readonly node: string;
   private readonly marker: string;
   private readonly ports: ShapePorts;
   private readonly changes = new Serial();
   private adopting = false;
+  private isHotPlug = false;
   private known: ShapeOrder | undefined;
   /** Id of the shape in falcon.json, once that has changed. */
   private written: string | null = null;
 
   constructor(place: ClusterPlace, node: string, known: ShapeOrder | undefined, ports: ShapePorts) {
     this.place = place;
+    this.node = node;
     this.ports = ports;
     this.known = known;
     this.own = place.config.vm.kind === 'qemu' ? shapeOf(place.config) : undefined;
@@ -51,6 +58,36 @@ export class ShapeFollower {
 
   get restarts(): boolean {
     return this.written !== null;
+  }
+
+  /** It restarts because the VM has halted for another shape. */
+  get endsGuest(): boolean {
+    return this.restarts && !this.isHotPlug;
+  }
+
+  /** What the handshake compares. Members stay connected while they restart for a hot-plug. */
+  agreed(config: ClusterConfig): ClusterConfig {
+    const { known } = this;
+    const isAhead = known?.hotPlug !== undefined && (awaitsHotPlug(known, this.own?.id) || this.isHotPlug);
+    return isAhead ? withShape({ ...this.place, config }, known.current) : config;
+  }
+
+  /** Whether this host can run the VM with that shape. Errors: CHANGE_REFUSED, HOST_RESTRICTED. */
+  requireHost(shape: Shape): void {
+    const place = { ...this.place, config: this.ports.running.current };
+    this.paths.require(shape);
+    requireNeeds(this.node, needsOf(place, this.node, shape, true));
+  }
+
+  prepare(shape: Shape): Promise<void> {
+    return this.changes.run(() => this.requireHost(shape));
+  }
+
+  restart(shape: Shape): Promise<void> {
+    return this.changes.run(async () => {
+      if (!this.restarts) await this.changeTo(shape, true);
+      this.ports.stop();
+    });
   }
 
   get status(): ShapeStatus | undefined {
@@ -67,7 +104,10 @@ export class ShapeFollower {
   learn(order: ShapeOrder | undefined, store: () => Promise<void>): Promise<void> {
     return this.changes.run(async () => {
       if (this.own === undefined || order === undefined) return store();
-      if (followsOrder(this.known, order, this.written ?? this.own.id)) await this.changeTo(order.current);
+      const ownId = this.written ?? this.own.id;
+      // The engine decides when this replica restarts for a hot-plug that is under way.
+      if (followsOrder(this.known, order, ownId) && !awaitsHotPlug(order, ownId))
+        await this.changeTo(order.current, order.hotPlug !== undefined);
       this.known = order;
       await store().finally(() => {
         // After the engine has reported that the order is stored.
@@ -79,7 +119,8 @@ export class ShapeFollower {
   /** For the hello. */
   offer(): ShapeOffer | null {
     const { known: order } = this;
-    if (order === undefined || order.current.id !== this.own?.id || this.restarts) return null;
+    const isAgreed = order?.current.id === this.own?.id || awaitsHotPlug(order, this.own?.id);
+    if (order === undefined || !isAgreed || this.restarts) return null;
     return { order, view: this.ports.engine().core.status.view };
   }
 
@@ -91,6 +132,7 @@ export class ShapeFollower {
     const hasGuest = vm.guest.state.phase !== 'absent';
     const verdict = judgeOffer(offer, { known: this.known, ownId: this.own.id, view, hasGuest });
     if (verdict === 'supersede' && role === 'primary') void vm.admin.shape.stage(offer.order.current, view);
+    if (verdict === 'join') vm.record.adoptShape(offer.order);
     if (verdict !== 'adopt') return;
     this.adopting = true;
     void this.changes.run(() => this.adopt(offer.order)).finally(() => (this.adopting = false));
@@ -99,7 +141,7 @@ export class ShapeFollower {
   private async adopt(order: ShapeOrder): Promise<void> {
     if (this.restarts) return;
     try {
-      await this.changeTo(order.current);
+      await this.changeTo(order.current, order.hotPlug !== undefined);
       this.ports.engine().vm.record.adoptShape(order);
       this.ports.stop();
     } catch (error) {
@@ -107,12 +149,14 @@ export class ShapeFollower {
     }
   }
 
-  private async changeTo(shape: Shape): Promise<void> {
+  /** `isHotPlug`: the VM may have kept its boot, so the log's guests may still exist. */
+  private async changeTo(shape: Shape, isHotPlug: boolean): Promise<void> {
     const { running, engine, log } = this.ports;
     this.paths.require(shape);
     engine().vm.admin.shape.retire();
     await running.change((config) => withShape({ directory: this.place.directory, config }, shape));
-    await replaceFileAsync(this.marker, `${shape.id}\n`);
+    if (!isHotPlug) await replaceFileAsync(this.marker, `${shape.id}\n`);
+    this.isHotPlug = isHotPlug;
     this.written = shape.id;
     const changes = describeChanges(qemuVmOf(this.place.config), shape);
     log('info', `the replica restarts with the VM's new shape: ${changes.join(', ')}`);

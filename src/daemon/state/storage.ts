@@ -11,10 +11,12 @@ import type { NativeRecovered, NativeReplica } from '../../adapters/addon/native
 import { nodePaths } from '../../api/directory/cluster.js';
 import type { Cluster } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import { cdromsOf } from '../../api/config/cdroms.js';
 import { membershipOf, withMembership } from '../../api/config/membership.js';
 import { safetyAtStart, safetyOf } from '../../consensus/safety.js';
 import type { SafetyState } from '../../consensus/safety.js';
 import type { HardState, NodeId } from '../../consensus/types.js';
+import { mediaAtStart } from '../../guest/media.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { RecordFile, withRecord } from './cluster-record.js';
 import { ForcedLog, hadCleanStop } from './forced-log.js';
@@ -59,7 +61,8 @@ export function readStorage(given: Cluster, node: NodeConfig): Stored {
   );
   const safety = safetyAtStart(safetyOf(config), memory.safety(config.durability));
   const recordFile = new RecordFile(paths.directory);
-  const record = recordFile.read();
+  const kept = recordFile.read();
+  const record = { ...kept, ...(kept.media && { media: mediaAtStart(kept.media, cdromsOf(config)) }) };
   const running = new RunningConfig(given.directory, withRecord(config, record));
   const cluster = withCurrentMembers({ ...given, config }, running);
   return { node, paths, config, running, cluster, memory, safety, recordFile, record };

@@ -65,6 +65,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'protocolOf' | '
   /** Whether `durability: disk` is in force, and no pending change would end it. */
   isDurable(): boolean;
   lackInput(): readonly NodeId[];
+  machineDiffers(peer: NodeId): boolean;
   now(): Milliseconds;
 }
 
@@ -179,6 +180,7 @@ export class Backups {
       targets: new Map(sessions.map(({ peer, staged }) => [peer, staged ? 'staged' : 'in-place'])),
       // Without a running guest, the primary has no CPU state that a peer could be incompatible with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
+      machineDiffers: (node) => survey.own.report?.phase === 'running' && this.ports.machineDiffers(node),
       cut: this.ports.readiness.cut,
       lags: this.ports.voters.lagsOf(facts),
       proposed: this.proposed?.filter(stays) ?? null,
@@ -358,8 +360,12 @@ export class Backups {
     const joins = this.proposed?.includes(node) === true;
     return {
       node,
-      // A member with an incompatible CPU gets no checkpoint, and output does not rely on it.
-      reachable: report !== null && acked[node] !== null && this.cpuMismatch(node) === null,
+      // A member with an incompatible CPU or machine gets no checkpoint, and output does not rely on it.
+      reachable:
+        report !== null &&
+        acked[node] !== null &&
+        this.cpuMismatch(node) === null &&
+        !this.ports.machineDiffers(node),
       running: ready,
       upToDate:
         ready && rank !== 'none' && !conditions.includes('stale') && !conditions.includes('unresponsive'),

@@ -31,7 +31,6 @@ import { diskBatchProtocol, largeGuestProtocol, verdictProtocol } from '../../wi
 import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
 import type { SessionKind } from '../../wire/session-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
-import { machineOf } from '../vm/guest-queue.js';
 import { LastSyncSteps, sizesOf } from './last-sync-steps.js';
 import { Repairs } from './repairs.js';
 import { ResyncSourceSteps } from './resync-source-steps.js';
@@ -41,6 +40,11 @@ import { PauseTurns } from './pause-turns.js';
 import type { SessionContext, SessionPorts } from './session-context.js';
 import type { StateTransferOptions, TransferFacts } from '../types.js';
 import type { VerifyOutcome } from './verify-steps.js';
+
+interface ExclusiveWork {
+  readonly run: (guest: GuestRunner) => Promise<void>;
+  readonly isDue: () => boolean;
+}
 
 export class SessionDriver implements SessionContext {
   readonly options: StateTransferOptions;
@@ -54,9 +58,9 @@ export class SessionDriver implements SessionContext {
   private readonly cores: { readonly source: TransferSource; readonly target: TransferTarget };
   private readonly ports: SessionPorts;
   /**
-   * Work that must not overlap a session: a function while it waits for sessions to end, and then `running`.
+   * Work that must not overlap a session: the work while it waits, and then `running`.
    */
-  private exclusive: ((guest: GuestRunner) => Promise<void>) | 'running' | null = null;
+  private exclusive: ExclusiveWork | 'running' | null = null;
   private opening: { readonly session: number; readonly since: Milliseconds } | null = null;
   private stopped = false;
 
@@ -71,7 +75,7 @@ export class SessionDriver implements SessionContext {
     this.lastSync = disks && queue.generations && new LastSyncSteps(this, ports, disks, queue.generations);
     const ramBytes = (): number => guest?.ramBytes ?? 0;
     const machine = (kind: SessionKind): string | null =>
-      guest && (kind === 'verify' ? options.machine : machineOf(options.machine, guest));
+      guest && (kind === 'verify' ? options.machine : ports.describeMachine());
     this.repairs = new Repairs({
       ...ports,
       machine: () => machine('resync'),
@@ -187,11 +191,18 @@ export class SessionDriver implements SessionContext {
   }
 
   /**
-   * Ends the sessions of which this replica is the source, and then runs `work`. The call is ignored while
-   * other such work is pending.
+   * Ends the sessions of which this replica is the source, and runs `work` once `isDue` holds. No session
+   * begins until the result has settled.
    */
-  betweenSessions(work: (guest: GuestRunner) => Promise<void>): void {
-    this.exclusive ??= work;
+  betweenSessions(work: ExclusiveWork['run'], isDue: ExclusiveWork['isDue']): Promise<void> {
+    assert(this.exclusive === null, 'the machine has one change at a time');
+    return new Promise((resolve, reject) => {
+      const run = (guest: GuestRunner): Promise<void> =>
+        work(guest)
+          .finally(() => (this.exclusive = null))
+          .then(resolve, reject);
+      this.exclusive = { run, isDue };
+    });
   }
 
   /** Activates the local guest if it is passive, unless a resync is replacing it. */
@@ -262,11 +273,12 @@ export class SessionDriver implements SessionContext {
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
     this.endRepair();
     const work = this.exclusive;
-    if (typeof work !== 'function' || this.inSession) return;
+    if (work === null || work === 'running' || this.inSession) return;
     // The work resumes the guest, so a passive guest must first load its checkpoint, or be stopped.
-    if (keeper.has('passive')) return this.activate('its disks change');
+    if (keeper.has('passive')) return this.activate('its machine changes');
+    if (!work.isDue()) return;
     this.exclusive = 'running';
-    this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
+    this.ports.queue.enqueue(work.run);
   }
 
   onMessage(from: NodeId, bytes: Uint8Array): void {
@@ -406,7 +418,7 @@ export class SessionDriver implements SessionContext {
     const { plane, queue } = this.ports;
     const { session } = effect;
     if (effect.type === 'open')
-      assert(this.exclusive !== 'running', 'no session opens while the disks change');
+      assert(this.exclusive !== 'running', 'no session opens while the machine changes');
     if ((effect.type === 'pause' || effect.type === 'capture') && effect.role === 'source')
       assert(this.turns.has(session), 'one session at a time pauses the guest');
     switch (effect.type) {

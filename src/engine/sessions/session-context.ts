@@ -55,6 +55,8 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
     | 'endApply'
     | 'markInSync'
   > | null;
+  /** What the two sides of a resync must have in common. */
+  describeMachine(): string;
   /** Whether a resync that begins now should leave the peer passive. */
   wantsPassive(peer: PeerFacts): boolean;
   primary(): NodeId | null;

@@ -14,6 +14,7 @@ import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
+import type { MediaOrders } from './media-orders.js';
 import { inSyncOf } from './roster.js';
 import type { Roster, Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
@@ -31,6 +32,7 @@ export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
   /** null: the VM has no disks. */
   readonly disks: Pick<DiskRecord, 'choose'> | null;
   readonly shape: Pick<ShapeChange, 'precedesBoot'>;
+  readonly media: Pick<MediaOrders, 'precedesBoot'>;
   readonly recordDisruption: RecordDisruption;
 }
 
@@ -98,7 +100,7 @@ export class Boots {
   /** Decides whether to boot the VM and to admit input. `wanted`: the VM should be running. */
   decide(facts: LeadingFacts, wanted: boolean): void {
     const { now, survey } = facts;
-    const { keeper } = this.ports;
+    const { keeper, shape, media } = this.ports;
     const { succession, members, own } = survey;
     this.noticeLostBoot(facts.progress, now);
     const reachable = survey.others.filter(({ report, apart }) => report !== null && !apart);
@@ -125,7 +127,7 @@ export class Boots {
     if (decision.quorumReady) this.quorumReadyAt ??= now;
     if (decision.complete) this.starting = false;
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
-    if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
+    if (decision.boot && !shape.precedesBoot(facts.view) && !media.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
       const text = survey.origin?.chosen === true ? operatorReason : (this.reason ?? usual);
       this.proposeBoot({ cause: 'no-guest', inSync: inSyncOf(members) }, text, now);

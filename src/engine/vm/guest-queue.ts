@@ -317,9 +317,3 @@ export class GuestQueue {
     await this.stream.quiesce();
   }
 }
-
-/** Describes the machine and its disk sizes. Two guests can exchange checkpoints only if these are equal. */
-export function machineOf(machine: string, guest: GuestRunner): string {
-  const sizes = guest.disks.map(({ name, bytes }) => `, ${name} ${bytes / mebibyte} MiB`);
-  return `${machine}${sizes.join('')}`;
-}

@@ -19,7 +19,10 @@ export interface ReporterPorts extends Pick<EnginePorts, 'protocolOf'> {
   readonly peers: Pick<Peers, 'connected'>;
   now(): Milliseconds;
   stopped(): boolean;
-  host(): Pick<GuestReport, 'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor' | 'departing'>;
+  host(): Pick<
+    GuestReport,
+    'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor' | 'departing' | 'machine' | 'restarts'
+  >;
   /** The op of the newest view-start entry that the log has delivered. */
   viewStartOp(): Op;
 }
@@ -62,8 +65,8 @@ export class Reporter {
   private get digest(): string {
     const { conditions, admittedBootOp } = this.ports.keeper.summary;
     const urgent = conditions.filter((one) => one !== 'lagging');
-    const { faults, resyncTurn, faultAt, recheckedFor, departing } = this.ports.host();
-    const host = [faults, resyncTurn, faultAt, recheckedFor, departing];
+    const { faults, resyncTurn, faultAt, recheckedFor, departing, machine, restarts } = this.ports.host();
+    const host = [faults, resyncTurn, faultAt, recheckedFor, departing, machine, restarts];
     return [this.ports.viewStartOp(), admittedBootOp, urgent, ...host].join(' ');
   }
 

@@ -2,7 +2,7 @@
  * Commits changes of the VM's shape (memory, vCPUs, disks and NICs) on a primary. The rules are in
  * src/guest/shape.ts.
  */
-import { orderBeforeBoot, orderOf, pendingShape } from '../../guest/shape.js';
+import { awaitsHotPlug, hotPlugOrder, orderBeforeBoot, orderOf, pendingShape } from '../../guest/shape.js';
 import type { OrderBody, Shape, ShapeOrder } from '../../guest/shape.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
@@ -36,8 +36,21 @@ export class ShapeChange {
 
   /** On the primary of `view`: stages the hardware `next` for the next cold boot. null cancels a change. */
   stage(next: Shape | null, view: View): Promise<ChangeOutcome> {
-    if (this.own === null || this.replaced || this.applyingIn === view) return Promise.resolve('busy');
+    if (this.own === null || this.isBusy(view)) return Promise.resolve('busy');
     return this.commit(orderOf(this.order, this.own, next), view);
+  }
+
+  /** On the primary of `view`: adds the additional device of `current` to the running VM. */
+  hotPlug(shapes: Pick<ShapeOrder, 'current' | 'next'>, view: View): Promise<ChangeOutcome> {
+    if (this.own === null || this.isBusy(view)) return Promise.resolve('busy');
+    return this.commit(hotPlugOrder(this.order, this.own, shapes), view);
+  }
+
+  /** On the primary of `view`, whose guest has the device. It may be repeated until the record says so. */
+  completeHotPlug(view: View): void {
+    const { order } = this;
+    if (order?.hotPlug === undefined) return;
+    void this.commit({ ...order, hotPlug: { ...order.hotPlug, isComplete: true } }, view);
   }
 
   /**
@@ -47,7 +60,7 @@ export class ShapeChange {
   precedesBoot(view: View): boolean {
     const { own, order, record } = this;
     if (own === null) return false;
-    if (this.replaced) return true;
+    if (this.replaced || awaitsHotPlug(order, own.id)) return true;
     const due = orderBeforeBoot(order, own);
     if (order === undefined || due === null) return false;
     // Once a majority has stored the pending change, no later primary boots the old hardware.
@@ -55,6 +68,10 @@ export class ShapeChange {
     if (due.current.id !== own.id) this.applyingIn = view;
     void this.commit(due, view);
     return true;
+  }
+
+  private isBusy(view: View): boolean {
+    return this.replaced || this.applyingIn === view || this.order?.hotPlug?.isComplete === false;
   }
 
   private commit(body: OrderBody, view: View): Promise<ChangeOutcome> {

@@ -23,6 +23,8 @@ export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
   TPM_LOST: 'Falcon replaces the guest once another member serves; if none can, run falcon reboot',
   LOG_LAGGING:
     "its replication link or its log's disk is too slow for the VM's input; it counts again once it has caught up",
+  MACHINE_DIFFERS:
+    'falcon status says why it has not applied a change; if it lacks a CD-ROM image, run falcon cdrom insert again',
   PEER_LINK_DOWN: "check the host's NIC, switch port and firewall on the replication network",
 };
 

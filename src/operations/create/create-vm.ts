@@ -133,6 +133,7 @@ function vmSection(
     moreAddresses: null,
     ...(mac !== null && { mac }),
     hardware: newHardware(firmware, {
+      cdroms: [{ name: 'cdrom0', bus: 'sata', image: null }],
       ...drives,
       ...(machine !== null && { machine }),
       ...(nicModel !== null && { nicModels: [nicModel] }),

@@ -29,7 +29,9 @@ export function newNicDevices(domain: DomainMachine, mac: string, model: string)
   if (former !== undefined)
     throw new FalconError('CHANGE_REFUSED', `${mac} belongs to the domain's ${former}; pass another --mac`);
   // vhost-net cannot reset a queue, so libvirt could not continue a guest that relies on it.
-  return onPci(domain, { driver, mac, ...(model === 'virtio-net' && { queue_reset: false }) });
+  const queues = model === 'virtio-net' && { queue_reset: false };
+  // A running QEMU may not be able to read a boot ROM, and Falcon has no network boot.
+  return onPci(domain, { driver, mac, romfile: '', ...queues });
 }
 
 function allOf({ devices, added = [] }: DomainMachine): Settings[] {

@@ -31,7 +31,7 @@ export async function reshapeVm(directory: string, edit: ShapeEdit | null, outpu
 }
 
 /** Errors: CHANGE_REFUSED, those of `edit`. */
-function edited(place: ClusterPlace, pending: Shape | null, edit: ShapeEdit): Shape {
+export function edited(place: ClusterPlace, pending: Shape | null, edit: ShapeEdit): Shape {
   const config = pending === null ? place.config : withShape(place, pending);
   const shape = shapeOf(edit({ ...place, config }));
   if (Buffer.byteLength(shape.spec) > bounds.shapeMaxBytes)

@@ -163,6 +163,11 @@ function setImages(xml: DomainXml, { vm, images }: Replica, before: SourceVm): v
   const targets = new Map([...originalTargets(vm, before), ...cdroms]);
   for (const [name, image] of images)
     if (!added.includes(name)) xml.setImage(required(xml.drive(targets.get(name)), 'drive'), image);
+  // The stored domain may name an image that has been ejected since.
+  for (const [name, target] of cdroms) {
+    const drive = xml.drive(target);
+    if (drive !== undefined && !images.has(name)) removeChildren(drive, 'source');
+  }
 }
 
 /** The domain's own kernel is used only on the host that it came from. */

@@ -82,7 +82,8 @@ function tagOf(xml: DomainXml, device: Settings): Tag {
   const { driver } = device;
   if (isNic(device)) {
     const type = driver === 'virtio-net-pci' ? 'virtio' : String(driver);
-    return ['interface', {}, [['mac', { address: String(device['mac']) }], ['model', { type }], pci]];
+    const rom: Tag[] = device['romfile'] === '' ? [['rom', { enabled: 'no' }]] : [];
+    return ['interface', {}, [['mac', { address: String(device['mac']) }], ['model', { type }], ...rom, pci]];
   }
   if (driver === 'pcie-root-port') {
     const target: Tag = ['target', { chassis: number('chassis'), port: number('port') }];

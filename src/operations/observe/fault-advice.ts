@@ -58,6 +58,11 @@ const faultAdvice: Readonly<Partial<Record<UnreadyCode | 'CPU_MISMATCH', (fault:
   TPM_LOST: (fault) => (fault.serves ? watch(fault.sighting) : lastResort(fault)),
   ADOPTION_BLOCKED: ({ sighting, hosts, serves }) =>
     serves ? watch(sighting) : { action: `Remove the obstacle to the adoption on ${hosts}` },
+  MACHINE_DIFFERS: ({ sighting: { directory }, hosts }) => ({
+    action:
+      `If this lasts, remove the cause that ${falconCommand('status', directory)} names. To copy a missing CD-ROM image to ${hosts}: ` +
+      falconCommand('cdrom insert', directory, '--iso', 'FILE'),
+  }),
   CPU_MISMATCH: ({ sighting: { directory }, node }) => ({
     action:
       `Move ${node} to a host whose CPU can run the guest: ` +

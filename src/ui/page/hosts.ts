@@ -16,7 +16,7 @@ const standings: Readonly<Record<string, Standing>> = {
   witness: ['voting', 'good', 'Breaks ties, and runs no guest'],
   stopped: ['stopped', 'none', 'Shut down with the VM'],
   faulty: ['faulty', 'bad', 'Cannot take over'],
-  incompatible: ['incompatible CPU', 'bad', 'Cannot take over'],
+  incompatible: ['incompatible', 'bad', 'Cannot take over'],
   unreachable: ['unreachable', 'bad', 'The primary cannot reach it'],
 };
 

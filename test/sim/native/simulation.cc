@@ -108,6 +108,8 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   if (!from.Get("keepsFlowRecord").ToBoolean()) node.flow_record.clear();
   node.flow_record.resize(FlowRecordBytes(options.flows));
   options.flow_record = node.flow_record;
+  if (from.Get("keepsFlowRecord").ToBoolean()) options.left_state = node.left_state;
+  node.left_state.clear();
   node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;
@@ -140,6 +142,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
 Napi::Value Simulation::Kill(const Napi::CallbackInfo& info) {
   Node& node = At(info);
   FALCON_CHECK(node.plane != nullptr);
+  if (info[4].ToBoolean().Value()) node.left_state = node.plane->LeaveGuest();
   network_.Crash(Peer(info, 0), info[2].ToBoolean().Value());
   node.plane.reset();
   node.wal.reset();

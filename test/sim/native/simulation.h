@@ -54,7 +54,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     Recorder wire;
     std::unique_ptr<VmRings> rings;
     std::unique_ptr<VmRings> lost_rings;  // a guest that outlives its daemon still has them
-    std::vector<std::byte> flow_record;
+    std::vector<std::byte> flow_record, left_state;
     RingProducer tap;  // what the network sends
     SimGuest guest;
     std::unique_ptr<Fabric> fabric;
