@@ -241,5 +241,5 @@ void t.test('on other hosts, with a guest that ignores new devices', { skip, tim
   await run('rescue', directory, '--iso', iso.path, '--force');
   await withProtection(cluster);
   t.match(await run('status', directory), 'this boot is from the rescue image tools.iso');
-  await run('down', directory);
+  await run('down', directory, '--force');
 });
