@@ -2,7 +2,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
+import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -145,6 +145,35 @@ void t.test('a guest that counts its boots', options(), async (t) => {
   });
   t.match(await falcon('points', 'remove', directory, 'first'), { status: 0 });
   t.match(await falcon('points', 'verify', directory), { status: 0 });
+});
+
+void t.test('a VM with one replica, and a standby of one host', options(), async (t) => {
+  const folder = temporaryDirectory(t);
+  const single = ['--nodes', '1', '--accelerator', 'tcg'];
+  const first = await imported(t, writeBootCounter(join(folder, 'disk.raw')), '--memory', '32M', ...single);
+  const repository = join(first.directory, 'snapshots');
+  const boots = ({ directory }: LiveCluster, count: number): Promise<number> =>
+    bootsOn(join(directory, 'h1/disks/disk0.raw'), count);
+  t.match(await first.up(), { status: 0 });
+  await boots(first, 1);
+  t.match(await falcon('snapshot', first.directory, 'first'), { status: 0 });
+  const second = await LiveCluster.initBy(
+    (_init, ...words) => falcon('restore', ...words),
+    t,
+    repository,
+    ...single,
+  );
+  t.match(await falcon('standby', second.directory, '--from', repository), { status: 0 });
+  await falcon('reset', first.directory);
+  await boots(first, 2);
+  t.match(await falcon('revert', first.directory, 'first', '--force', '--yes'), { status: 0 });
+  t.equal(await boots(first, 2), 2);
+  t.match(await makePoint(first.directory, '--repository', repository), { kind: 'incremental' });
+  t.match(await falcon('down', first.directory, '--force'), { status: 0 });
+  t.match(await second.up('--promote'), { status: 0 });
+  t.equal(await boots(second, 3), 3);
+  t.match(await falcon('destroy', first.directory, '--yes'), { status: 0 });
+  t.same(readdirSync(first.directory), ['snapshots'], 'falcon destroy keeps the snapshots, and nothing else');
 });
 
 void t.test('UEFI variables and the TPM', options(), async (t) => {
