@@ -19,10 +19,10 @@
 #include "plane/port/guest_port.h"
 #include "plane/repair/repairs.h"
 #include "plane/replication/replication.h"
+#include "plane/session_checkpoint.h"
 #include "plane/session_pace.h"
 #include "plane/step_queue.h"
 #include "plane/stream/stream.h"
-#include "plane/transfer/session_checkpoint.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/verify.h"
 

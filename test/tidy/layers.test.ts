@@ -82,6 +82,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     output: ['replication'],
     port: ['output', 'replication', 'transfer'],
     stream: ['port', 'replication', 'transfer'],
+    repair: ['stream', 'transfer'],
   },
   'native/vm': { packet: [], rings: ['packet'], lan: ['packet'], flows: ['lan', 'packet'] },
 };

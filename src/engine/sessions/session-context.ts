@@ -12,7 +12,6 @@ import type { DiskRecord } from '../vm/disk-record.js';
 import type { GuestKeeper } from '../vm/guest-keeper.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PauseTurns } from './pause-turns.js';
-import type { Repairs } from './repairs.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
 export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' | 'log' | 'activity'> {
@@ -75,7 +74,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' |
 export interface SessionContext {
   readonly options: StateTransferOptions;
   readonly turns: PauseTurns;
-  readonly repairs: Pick<Repairs, 'synced' | 'isPausing'>;
+  readonly repairs: { readonly isPausing: boolean; synced(peer: NodeId): void };
   /** The resyncs of which this replica is the source (`sessions`), and the one it receives (`receiving`). */
   readonly sessions: readonly SourceStatus[];
   readonly receiving: TargetStatus | null;

@@ -1,4 +1,4 @@
-#include "plane/transfer/session_checkpoint.h"
+#include "plane/session_checkpoint.h"
 
 #include "pages/device_state.h"
 #include "plane/transfer/transfer_parts.h"
