@@ -105,7 +105,7 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
     await page.locator('#login-button').click();
     await page.getByRole('link', { name: 'Falcon' }).click();
     const falcon = page.frameLocator('iframe[name$="/falcon"]');
-    await falcon.getByText('Falcon needs administrative access').waitFor();
+    await falcon.locator('#health').getByText('Falcon needs administrative access').waitFor();
     return { page, falcon, faults };
   };
 
@@ -184,7 +184,7 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
     t.not(servers(), '');
     await page.locator('button:visible', { hasText: /^Administrative access$/ }).click();
     await page.locator('button', { hasText: 'Limit access' }).click();
-    await falcon.getByText('Falcon needs administrative access').waitFor();
+    await falcon.locator('#health').getByText('Falcon needs administrative access').waitFor();
     t.ok(await waitUntil(() => servers() === '', patiently), 'the server ends with that access');
   });
 });
