@@ -528,6 +528,7 @@ export const defaultBounds = {
   uiEventsKept: 200,
   uiLatencyPointsKept: 300,
   uiUsagePointsKept: 150,
+  uiIsoImagesKept: 200,
   /** A host that has denied ssh is not tried again for so long: its sshd would ban this one. */
   uiDeniedSshMs: 60_000,
   /** Backup points are listed again after so long, and a listing may take as long. */

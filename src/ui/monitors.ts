@@ -8,12 +8,14 @@ type Listed = Omit<VmIdentity, 'id'>;
 
 export class Monitors implements Backend {
   readonly writable: boolean;
+  readonly isoDirectories: readonly string[];
   private readonly list: () => readonly Listed[];
   private monitors = new Map<string, VmMonitor>();
 
-  constructor(list: () => readonly Listed[], { writable }: { readonly writable: boolean }) {
+  constructor(list: () => readonly Listed[], { writable, isoDirectories }: Omit<Backend, 'vms'>) {
     this.list = list;
     this.writable = writable;
+    this.isoDirectories = isoDirectories;
   }
 
   vms(): ReadonlyMap<string, VmMonitor> {

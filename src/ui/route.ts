@@ -38,6 +38,8 @@ export interface VmBackend {
 
 export interface Backend {
   readonly writable: boolean;
+  /** The page may insert the ISO images in these. */
+  readonly isoDirectories: readonly string[];
   /** By their ids. */
   vms(): ReadonlyMap<string, VmBackend>;
 }

@@ -2,7 +2,9 @@
 import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
+import { FalconError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
+import { listIsoImages } from './iso-images.js';
 import { route } from './route.js';
 import type { Route } from './route.js';
 import * as schemas from './schemas.js';
@@ -16,6 +18,8 @@ const actionSummaries: Readonly<Record<schemas.ActionName, string>> = {
   backup: 'Run the scheduled backup now',
   snapshot: "Store the VM's disks as a named point",
   revert: 'Shut the guest down, make its disks equal to a point, and boot it',
+  insert: 'Insert an ISO image into a CD-ROM drive',
+  eject: "Eject a CD-ROM drive's image",
 };
 
 const actionRoutes = schemas.actionNames.map((name) =>
@@ -28,7 +32,11 @@ const actionRoutes = schemas.actionNames.map((name) =>
       input: schemas.actionInputs[name],
       result: schemas.action,
     },
-    ({ vm, input }) => vm().begin(name, input),
+    async ({ backend, vm, input }) => {
+      if ('iso' in input && !(await listIsoImages(backend.isoDirectories)).includes(String(input.iso)))
+        throw new FalconError('REQUEST_INVALID', 'must be one of the listed images', { path: 'iso' });
+      return vm().begin(name, input);
+    },
   ),
 );
 
@@ -102,6 +110,20 @@ export const routes: readonly Route[] = [
       result: schemas.usage,
     },
     ({ vm }) => vm().usage(),
+  ),
+  route(
+    {
+      id: 'listImages',
+      method: 'GET',
+      path: '/images',
+      summary: 'List the ISO images that can be inserted',
+      input: nothing,
+      result: schemas.isoImages,
+    },
+    async ({ backend: { isoDirectories } }) => ({
+      directories: isoDirectories,
+      images: await listIsoImages(isoDirectories),
+    }),
   ),
   route(
     {

@@ -55,10 +55,20 @@ const host = z.object({
   error: problem.nullable().describe('Why the replica did not respond.'),
 });
 
-export const actionNames = ['start', 'shutdown', 'reboot', 'backup', 'snapshot', 'revert'] as const;
+export const actionNames = [
+  'start',
+  'shutdown',
+  'reboot',
+  'backup',
+  'snapshot',
+  'revert',
+  'insert',
+  'eject',
+] as const;
 
 /** These become arguments of a command, so none may look like an option. */
 const word = z.string().regex(/^[A-Za-z0-9][\w.:-]{0,127}$/, 'must be letters, digits, dots and dashes');
+const drive = word.describe('The CD-ROM drive.');
 
 export const actionInputs = {
   start: z.strictObject({ node: nodeName.optional().describe('Start only this replica.') }),
@@ -67,7 +77,14 @@ export const actionInputs = {
   backup: z.strictObject({}),
   snapshot: z.strictObject({ name: word.describe("The snapshot's name.") }),
   revert: z.strictObject({ point: word.describe('`name` or `label` of a backup point.') }),
+  insert: z.strictObject({ drive, iso: z.string().describe('One of the paths of `/images`.') }),
+  eject: z.strictObject({ drive }),
 } as const satisfies Record<ActionName, z.ZodObject>;
+
+export const isoImages = z.object({
+  directories: z.array(z.string()).describe('Where they are looked for.'),
+  images: z.array(z.string()),
+});
 
 export const action = z.object({
   name: z.enum(actionNames),
@@ -268,6 +285,7 @@ export type ActionName = (typeof actionNames)[number];
 export type ActionInputs = { readonly [Name in ActionName]: Parsed<(typeof actionInputs)[Name]> };
 export type OutageView = Parsed<typeof outage>;
 export type GuestView = Parsed<typeof guest>;
+export type IsoImages = Parsed<typeof isoImages>;
 export type UsageView = Parsed<typeof usage>;
 export type UsagePoint = UsageView['points'][number];
 export type VmView = Parsed<typeof vm>;

@@ -30,6 +30,9 @@ export function operationsOn(directory: string): Operations {
     backup: (output) => runScheduled(openCluster(directory), false, output),
     snapshot: (output, { name }) => runFalcon(['snapshot', directory, name], output),
     revert: (output, { point }) => runFalcon(['revert', directory, point, '--yes'], output),
+    insert: (output, { drive, iso }) =>
+      runFalcon(['cdrom', 'insert', directory, '--drive', drive, '--iso', iso], output),
+    eject: (output, { drive }) => runFalcon(['cdrom', 'eject', directory, '--drive', drive], output),
   };
 }
 

@@ -58,7 +58,8 @@ export function vmView(
 
 function guestView({ vm, nodes }: ClusterConfig, status: ReplicaStatus | undefined): GuestView | null {
   if (vm.kind !== 'qemu') return null;
-  const cdroms = vm.hardware?.cdroms ?? [];
+  const cdroms =
+    status?.machine?.cdroms ?? vm.hardware?.cdroms.map((drive) => ({ ...drive, label: null })) ?? [];
   return {
     ...{
       address: vm.address,
@@ -71,9 +72,9 @@ function guestView({ vm, nodes }: ClusterConfig, status: ReplicaStatus | undefin
       ...{ name: `nic${index}`, mac, address },
       bridges: [...new Set(nodes.flatMap(({ bridges }) => bridges[index] ?? []))],
     })),
-    cdroms: cdroms.map(({ name, image }) => ({
+    cdroms: cdroms.map(({ name, image, label }) => ({
       name,
-      image: image && `image ${image.slice(0, 12)}`,
+      image: image && (label ?? `image ${image.slice(0, 12)}`),
     })),
     pending: status?.shape?.pending?.changes ?? [],
   };

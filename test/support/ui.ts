@@ -193,9 +193,15 @@ export class FakeVm implements VmBackend {
 }
 
 /** The real server over these VMs, on a free port. */
-export async function serveFakes(t: Test, vms: readonly FakeVm[], writable: boolean): Promise<UiServer> {
+export async function serveFakes(
+  t: Test,
+  vms: readonly FakeVm[],
+  writable: boolean,
+  isoDirectories: readonly string[] = [],
+): Promise<UiServer> {
   const backend: Backend = {
     writable,
+    isoDirectories,
     vms: () => new Map(vms.map((vm) => [vm.current.id, vm])),
   };
   const server = await startUiServer(backend, 0);

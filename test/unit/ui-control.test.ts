@@ -1,6 +1,8 @@
 /** Who may start, stop and see a VM through `falcon ui`. */
 import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
 import { get } from 'node:http';
+import { join } from 'node:path';
 import { Duplex, PassThrough } from 'node:stream';
 import t from 'tap';
 import { WebSocket } from 'ws';
@@ -57,17 +59,22 @@ void t.test('an action runs by itself, one at a time, and only on a server that 
   t.same(vm.begun, ['backup', 'reboot']);
 });
 
-void t.test('an action takes no option as a name', async (t) => {
+void t.test('an action takes no option as a name, and no image that is not listed', async (t) => {
   const vm = new FakeVm('db');
-  const server = await serveFakes(t, [vm], true);
+  const images = temporaryDirectory(t);
+  writeFileSync(join(images, 'a.iso'), '');
+  const server = await serveFakes(t, [vm], true, [images]);
   for (const [name, input] of [
     ['snapshot', { name: '--force' }],
     ['revert', { point: '../a' }],
+    ['eject', { drive: '-h' }],
+    ['insert', { drive: 'cdrom0', iso: join(images, 'b.iso') }],
+    ['insert', { drive: 'cdrom0', iso: `${images}/../a.iso` }],
   ] as const)
     t.match(await callApi(server, `/vms/db/${name}`, input), { status: 400 }, name);
   t.match(await callApi(server, '/vms/db/agent', { execute: 'guest-ping' }), { status: 404 });
-  const input = { name: 'v2' };
-  t.match(await callApi(server, '/vms/db/snapshot', input), { status: 200 });
+  const input = { drive: 'cdrom0', iso: join(images, 'a.iso') };
+  t.match(await callApi(server, '/vms/db/insert', input), { status: 200 });
   t.same(vm.inputs, [input]);
 });
 

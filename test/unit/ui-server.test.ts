@@ -161,7 +161,10 @@ t.test('the page needs no token, holds none, and has a strict policy', async (t)
 
 t.test('a port that is in use', async (t) => {
   const { origin } = await serveFakes(t, [], false);
-  const second = startUiServer({ writable: false, vms: () => new Map() }, Number(new URL(origin).port));
+  const second = startUiServer(
+    { writable: false, isoDirectories: [], vms: () => new Map() },
+    Number(new URL(origin).port),
+  );
   t.equal(await codeOfAnswer(second), 'PORT_UNAVAILABLE');
 });
 

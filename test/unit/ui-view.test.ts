@@ -1,10 +1,14 @@
 /** What `falcon ui` makes of the replicas' answers. */
+import { symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import t from 'tap';
 
 import type { GuestUsage } from '../../src/lib/guest-usage.js';
+import { listIsoImages } from '../../src/ui/iso-images.js';
 import { vm as vmSchema } from '../../src/ui/schemas.js';
 import type { VmView } from '../../src/ui/schemas.js';
 import { UsageSeries } from '../../src/ui/usage-series.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { scenes, viewOf } from '../support/ui-states.js';
 import { sampleUsage } from '../support/usage.js';
 
@@ -66,4 +70,14 @@ await t.test('usage is a rate, and no point spans a failover, a boot or a silenc
   add(60, 'h2', 500);
   t.equal(series.points.length, 1);
   t.match(series.points, [{ primary: 'h1', cpus: 1.5, sentBytesPerSecond: 1500, readBytesPerSecond: 0 }]);
+});
+
+await t.test('only plain ISO files are offered', async (t) => {
+  const directory = temporaryDirectory(t);
+  for (const name of ['b.ISO', 'a.iso', 'disk.qcow2']) writeFileSync(join(directory, name), '');
+  symlinkSync(join(directory, 'disk.qcow2'), join(directory, 'link.iso'));
+  t.same(
+    await listIsoImages([join(directory, 'absent'), directory]),
+    ['a.iso', 'b.ISO'].map((name) => join(directory, name)),
+  );
 });

@@ -1,3 +1,5 @@
+import { resolve } from 'node:path';
+
 import { openPlace } from '../../api/directory/cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
@@ -5,6 +7,7 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { knownVms, nameOfVm } from '../../operations/known-vms.js';
 import type { KnownVm } from '../../operations/known-vms.js';
+import { isoDirectories } from '../../ui/iso-images.js';
 import type { Command } from '../command.js';
 
 const portMax = 65_535;
@@ -21,7 +24,13 @@ export const ui: Command = {
     port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
     'allow-writes': {
       type: 'boolean',
-      help: 'allow power, backup, snapshot, revert, leadership transfer and console input',
+      help: 'allow power, backup, snapshot, revert, CD-ROM, leadership transfer and console input',
+    },
+    'iso-dir': {
+      type: 'string',
+      multiple: true,
+      value: 'DIRECTORY',
+      help: "offer the ISO images in it [libvirt's and Proxmox VE's directories]",
     },
     json: { type: 'boolean', help: 'print url, origin and token as a JSON object' },
   },
@@ -32,7 +41,11 @@ export const ui: Command = {
     // No other command pays for loading the server.
     const { Monitors } = await import('../../ui/monitors.js');
     const { startUiServer } = await import('../../ui/server.js');
-    const monitors = new Monitors(list, { writable });
+    const named = options.all('iso-dir').map((path) => resolve(path));
+    const monitors = new Monitors(list, {
+      writable,
+      isoDirectories: named.length > 0 ? named : isoDirectories,
+    });
     await monitors.poll();
     const server = await startUiServer(monitors, port);
     const interrupt = new Interrupt();

@@ -1,10 +1,10 @@
 /** The buttons that change a VM, what pressing one does, and what has come of it. */
-import type { ActionView, TransferResult, VmView } from '../schemas.js';
-import { messageOf, post } from './client.js';
+import type { ActionView, IsoImages, TransferResult, VmView } from '../schemas.js';
+import { get, messageOf, post } from './client.js';
 import { confirmed } from './dialog.js';
 import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
-import { clock } from './format.js';
+import { clock, listed } from './format.js';
 import { actionLabels, offerOf } from './offers.js';
 import type { OfferName } from './offers.js';
 
@@ -48,7 +48,7 @@ export async function press(button: HTMLElement, current: () => VmView | undefin
   const name = action as OfferName;
   const offer = offerOf(vm, name, subject);
   try {
-    const field = fieldOf(name);
+    const field = await fieldOf(name);
     const question = questionOf(name, offer.label, vm.name, about);
     if (offer.consequence !== undefined && !(await confirmed(question, offer, field))) return;
     const now = current();
@@ -66,11 +66,13 @@ function questionOf(name: OfferName, label: string, vm: string, about: string): 
     transfer: `Make ${about} the primary of ${vm}?`,
     snapshot: `Take a snapshot of ${vm}`,
     revert: `Revert ${vm} to ${about}?`,
+    insert: `Insert an image into ${about} of ${vm}`,
+    eject: `Eject the image from ${about} of ${vm}?`,
   };
   return questions[name] ?? `${label} ${vm}?`;
 }
 
-function fieldOf(name: OfferName): Parameters<typeof confirmed>[2] {
+async function fieldOf(name: OfferName): Promise<Parameters<typeof confirmed>[2]> {
   if (name === 'snapshot') {
     const value = `snapshot-${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z`;
     const title = 'A letter, then up to 63 letters, digits, dots, dashes and underscores';
@@ -82,7 +84,11 @@ function fieldOf(name: OfferName): Parameters<typeof confirmed>[2] {
     });
     return { label: 'Name', control: control as HTMLInputElement };
   }
-  return null;
+  if (name !== 'insert') return null;
+  const { images, directories } = await get<IsoImages>('/images');
+  if (images.length === 0) throw new Error(`there is no ISO image in ${listed(directories, 'or')}`);
+  const control = html('select', {}, ...images.map((path) => html('option', { value: path }, path)));
+  return { label: 'Image', control: control as HTMLSelectElement };
 }
 
 function inputOf(name: OfferName, subject: string, typed: string): object {
@@ -90,6 +96,8 @@ function inputOf(name: OfferName, subject: string, typed: string): object {
     start: subject === '' ? {} : { node: subject },
     snapshot: { name: typed },
     revert: { point: subject },
+    insert: { drive: subject, iso: typed },
+    eject: { drive: subject },
   };
   return inputs[name] ?? {};
 }

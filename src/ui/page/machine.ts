@@ -1,5 +1,6 @@
 /** The VM's size, uptime, addresses and devices. */
 import type { GuestView, VmView } from '../schemas.js';
+import type { Button } from './actions.js';
 import { html } from './dom.js';
 import type { Child } from './dom.js';
 import { age, size } from './format.js';
@@ -8,7 +9,7 @@ type Fact = readonly [term: string, ...value: Child[]];
 
 const mebibyte = 1024 ** 2;
 
-export function machineFacts(vm: VmView, guest: GuestView): Element {
+export function machineFacts(vm: VmView, guest: GuestView, button: Button): Element {
   const uptimeMs = vm.usage?.uptimeMs ?? null;
   const facts: Fact[] = [
     [
@@ -22,7 +23,16 @@ export function machineFacts(vm: VmView, guest: GuestView): Element {
       ...guest.disks.map(({ name, sizeMiB, bus }) => line(name, size(sizeMiB * mebibyte), note(bus))),
     ],
     ['NICs', ...guest.nics.map(({ name, mac, bridges }) => line(name, mac, note(bridges.join(', '))))],
-    ['CD-ROM', ...guest.cdroms.map(({ name, image }) => line(name, image ?? note('empty')))],
+    [
+      'CD-ROM',
+      ...guest.cdroms.map(({ name, image }) =>
+        line(
+          name,
+          image ?? note('empty'),
+          html('span', { class: 'end' }, button(image === null ? 'insert' : 'eject', name)),
+        ),
+      ),
+    ],
   ];
   if (guest.pending.length > 0) facts.push(['At next boot', ...guest.pending.map((change) => line(change))]);
   return factList([...facts, ['Directory', vm.directory]]);

@@ -21,6 +21,8 @@ export const actionLabels: Readonly<Record<ActionName, string>> = {
   backup: 'Back up',
   snapshot: 'Take snapshot',
   revert: 'Revert',
+  insert: 'Insert',
+  eject: 'Eject',
 };
 
 /** `subject`: the host, point or drive that it is about; empty: the VM. */
@@ -79,6 +81,16 @@ const offers: Readonly<Record<OfferName, (vm: VmView, subject: string) => Offer>
       'The guest shuts down, or has its power cut if it ignores that, and clients lose their connections. Its disks lose all that was written since that point. ' +
       'They are first stored as a snapshot, so you can undo the revert.',
     isDestructive: true,
+  }),
+  insert: (vm) => ({
+    label: 'Insert',
+    whyNot: whyNotServing(vm),
+    consequence: 'The image is copied to the hosts. The VM keeps serving.',
+  }),
+  eject: (vm) => ({
+    label: 'Eject',
+    whyNot: whyNotServing(vm),
+    consequence: 'Programs in the guest that still read from it get errors.',
   }),
   transfer: (vm, node) => {
     const { standing } = vm.hosts.find(({ name }) => name === node) ?? {};

@@ -86,7 +86,7 @@ export class VmPage {
     part('guest').hidden = guest === null;
     if (guest === null) return;
     show(part('usage'), ...usageCharts(usage.problem ?? usage.last ?? '', guest));
-    show(part('machine'), machineFacts(vm, guest));
+    show(part('machine'), machineFacts(vm, guest, button));
     part('backup').hidden = guest.disks.length === 0 || vm.standby !== null;
     show(part('backup-actions'), button('snapshot'), button('backup'));
     show(part('backups'), ...scheduleFacts(vm, points));

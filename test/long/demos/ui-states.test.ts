@@ -2,7 +2,7 @@
  * The page in every state, wide and narrow, light and dark, and with the keyboard alone.
  * `SCREENSHOTS=DIRECTORY` saves a picture of each.
  */
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
@@ -11,6 +11,7 @@ import t from 'tap';
 import { version } from '../../../src/lib/formats.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { openPage, startBrowser, stateShown } from '../../support/browser.js';
+import { temporaryDirectory } from '../../support/directory.js';
 import { busyVm } from '../../support/ui-history.js';
 import { scenes, viewOf } from '../../support/ui-states.js';
 import { FakeVm, serveFakes } from '../../support/ui.js';
@@ -131,8 +132,10 @@ await t.test('it shows the machine and its backups, as the manual pictures them'
 });
 
 await t.test('the keyboard alone operates it', limit, async (t) => {
+  const images = temporaryDirectory(t);
+  for (const name of ['a.iso', 'b.iso']) writeFileSync(join(images, name), '');
   const vm = busyVm(await viewOf(scenes.protected));
-  const { origin, token } = await serveFakes(t, [new FakeVm('web'), vm], true);
+  const { origin, token } = await serveFakes(t, [new FakeVm('web'), vm], true, [images]);
   const { page, faults } = await openPage(t, browser, `${origin}/#token=${token}`);
   const focused = (): Promise<string> =>
     page.evaluate('document.activeElement.ariaLabel ?? document.activeElement.innerText');
@@ -160,8 +163,20 @@ await t.test('the keyboard alone operates it', limit, async (t) => {
   await page.getByText('The VM is started.').waitFor();
   await operate('Take snapshot', 'Take snapshot', 'v', '2', 'Enter');
   await operate('Revert: before-upgrade', 'Revert', 'Shift+Tab', 'Enter');
-  t.same(vm.begun, ['snapshot', 'revert'], 'Enter alone cancels a reboot');
-  t.same(vm.inputs, [{ name: 'v2' }, { point: '20260308T162000Z.qcow2' }]);
+  await operate('Insert: cdrom0', 'Insert', 'ArrowDown', 'Tab', 'Enter');
+  vm.current = {
+    ...vm.current,
+    guest: { ...vm.current.guest!, cdroms: [{ name: 'cdrom0', image: 'b.iso' }] },
+  };
+  await operate('Eject: cdrom0', 'Eject', 'Shift+Tab', 'Enter');
+  t.same(vm.begun, ['snapshot', 'revert', 'insert', 'eject'], 'Enter alone cancels a reboot');
+  const iso = join(images, 'b.iso');
+  t.same(vm.inputs, [
+    { name: 'v2' },
+    { point: '20260308T162000Z.qcow2' },
+    { drive: 'cdrom0', iso },
+    { drive: 'cdrom0' },
+  ]);
 
   await activate('Open console');
   await page.getByText('attached to h1').waitFor();
@@ -173,6 +188,6 @@ await t.test('the keyboard alone operates it', limit, async (t) => {
   await page.evaluate(axe);
   t.same(await inspect(page, 'console'), []);
   await activate('Dismiss');
-  await page.getByText('Revert done').waitFor({ state: 'detached' });
+  await page.getByText('Eject done').waitFor({ state: 'detached' });
   t.same(faults, []);
 });

@@ -85,7 +85,9 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
   const machines = await Machines.start({ names: ['h1', 'h2', 'h3'], deb, shared, cockpit: true });
   t.teardown(() => machines.stop());
   const users = `useradd -m -G sudo owner && useradd -m visitor && printf '%s:${password}\\n' owner visitor | chpasswd`;
-  t.match(machines.ssh('h1', users), { status: 0 });
+  const image =
+    'mkdir -p /var/lib/libvirt/images && head -c 1M /dev/urandom >"/var/lib/libvirt/images/<b>.iso"';
+  t.match(machines.ssh('h1', `${users} && ${image}`), { status: 0 });
   t.match(machines.ssh('h3', `${users} && rm .ssh/id_ed25519`), { status: 0 });
   const directory = join(temporaryDirectory(t), 'c');
   startVm(machines, directory);
@@ -151,11 +153,14 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
     await falcon.locator('#display-status').getByText('connected', { exact: true }).waitFor();
     await picture(page, 'console');
 
+    t.match(await operate(falcon, 'Insert: cdrom0', 'Insert'), 'Insert done');
+    await falcon.locator('#machine').getByText('<b>.iso').waitFor();
     t.equal(
       await falcon.locator('#planted, b').count(),
       0,
       'names, console output and agent replies stay text',
     );
+    t.match(await operate(falcon, 'Eject: cdrom0', 'Eject'), 'Eject done');
     t.match(await operate(falcon, 'Take snapshot'), 'Take snapshot done');
     const revert = await falcon.getByRole('button', { name: 'Revert: snapshot-' }).getAttribute('aria-label');
     t.match(await operate(falcon, revert!, 'Revert'), 'Revert done');
