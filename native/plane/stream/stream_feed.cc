@@ -72,9 +72,8 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
   }
   if (ack.has_value() && continued() && offer_->IsIn(*ack, 1))
     return {"SYNC_ABANDONED", "it takes no more checkpoints"};
-  // Until its first word it is still applying the session, which has a timeout of its own.
-  const bool listens = continued() || seen_.since == since_;
-  if (listens && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
+  // A session has a timeout of its own.
+  if (listens() && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
     return {"SYNC_ABANDONED", "it does not acknowledge checkpoints"};
   *done += Post(now);
   return Ok();

@@ -51,6 +51,8 @@ class StreamFeed {
   [[nodiscard]] bool joined() const { return since_ != 0; }
   [[nodiscard]] bool Has(uint64_t repair) const { return since_ == repair; }
   [[nodiscard]] bool repairs() const { return joined() && repairs_; }
+  // Until its first acknowledgement it is still applying its session.
+  [[nodiscard]] bool listens() const { return continued() || seen_.since == since_; }
   // It gets the next epoch.
   [[nodiscard]] bool open() const { return joined() && first_ != UINT64_MAX; }
   // Of the last epoch that it has been given, also after Leave.

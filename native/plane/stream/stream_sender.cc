@@ -329,7 +329,9 @@ void StreamSender::FinishEpoch(Nanoseconds now) {
   epoch->records->Finish(header_);
   totals_.bytes += epoch->records->bytes();
   for (StreamFeed& feed : feeds_) {
-    if (feed.backlog_bytes() > staging_bytes() && feed.backlog_epochs() > kEpochsInFlight)
+    const bool is_behind =
+        feed.backlog_bytes() > staging_bytes() && feed.backlog_epochs() > kEpochsInFlight;
+    if (is_behind && !Throttles(feed))
       Drop(feed.peer(), {"SYNC_MEMORY", "it is too far behind the stream"});
     feed.Push(epoch, now);
   }
@@ -365,8 +367,13 @@ uint32_t StreamSender::Late(Nanoseconds now) const {
   return late;
 }
 
-// While there is none, dirty pages gather in QEMU, which stalls the guest at its bound. So only
-// backups that output relies on throttle it.
+// The guest runs during the last round of a resync, and must not outrun one that the VM needs.
+bool StreamSender::Throttles(const StreamFeed& feed) const {
+  const OutputCommit& commit = *parts_.port->commit();
+  return commit.ReliesOn(feed.peer()) || (!feed.listens() && !commit.IsSpare(feed.peer()));
+}
+
+// While there is none, dirty pages gather in QEMU, which stalls the guest at its bound.
 bool StreamSender::HasRoom() const {
   bool wanted = channel().under_pressure();
   for (const StreamFeed& feed : feeds_) {
@@ -375,8 +382,8 @@ bool StreamSender::HasRoom() const {
     // Each epoch takes the output in the egress ring, whether or not there is room for it.
     const bool overflows =
         parts_.port->commit()->full() && feed.backlog_epochs() >= kEpochsInFlight;
-    if ((full || overflows || feed.sending()) && parts_.port->commit()->ReliesOn(feed.peer()))
-      return false;
+    if (full && Throttles(feed)) return false;
+    if ((overflows || feed.sending()) && parts_.port->commit()->ReliesOn(feed.peer())) return false;
     wanted = wanted || (!full && feed.backlog_epochs() < kEpochsInFlight);
   }
   return wanted;

@@ -84,6 +84,8 @@ class StreamSender {
   void ReadPages(Nanoseconds now);
   void FinishEpoch(Nanoseconds now);
   void Request(Nanoseconds wait, Nanoseconds now);
+  // Whether the guest waits for this backup, which is then never too far behind.
+  [[nodiscard]] bool Throttles(const StreamFeed& feed) const;
   [[nodiscard]] bool HasRoom() const;
   [[nodiscard]] bool AllFeeds(bool (StreamFeed::*has)() const) const;
   // At least; 0: they need not be held.
