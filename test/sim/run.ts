@@ -191,7 +191,7 @@ export async function runDrawnSeed(
       if (hasty.chance(0.002)) changeSafety(world, hasty);
       if (fickle.chance(0.003)) loseBootstrap(world, fickle);
       if (guestFaults.chance(0.001)) ends += endGuests(world, guestFaults);
-      if (guestFaults.chance(0.01)) cutsWhileFilling += cutWhileFilling(world, guestFaults, nemesis);
+      if (guestFaults.chance(0.015)) cutsWhileFilling += cutWhileFilling(world, guestFaults, nemesis);
       if (crashes.chance(0.0005)) kills += crashDaemons(world, checkers, crashes);
       if (i % 200 === 0) checkers.checkLogs();
     }
