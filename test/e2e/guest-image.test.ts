@@ -102,7 +102,7 @@ t.test('the builder says what is wrong and finds what it has built', async (t) =
   t.match(run(build, '--command', 'redis-server'), { status: 2, err: /absolute/ });
   t.match(run(build, '--service', 'gopher'), {
     status: 2,
-    err: /gopher is none of https mariadb memcached nginx outgoing redis router ssh/,
+    err: /gopher is none of agent https mariadb memcached nginx outgoing redis router ssh/,
   });
   t.match(run(build, '--service', '../services/redis'), { status: 2, err: /--service/ });
   t.match(run(build, '--files', '/nowhere'), { status: 2, err: /no folder \/nowhere/ });
