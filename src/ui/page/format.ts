@@ -57,3 +57,9 @@ export function listed(names: readonly string[], word: 'and' | 'or' = 'and'): st
 export function shortVersions(text: string): string {
   return text.replaceAll(/(\d+\.\d+\.\d+)\+[\w.+~-]+/g, '$1');
 }
+
+/** As in src/lib/shell.ts, which the browser cannot load. */
+export function falconCommand(verb: string, vm: string, ...options: readonly string[]): string {
+  const word = /^[\w./:@+=,-]+$/.test(vm) ? vm : `'${vm.replaceAll("'", "'\\''")}'`;
+  return ['falcon', verb, word, ...options].join(' ');
+}

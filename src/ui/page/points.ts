@@ -3,7 +3,7 @@ import type { PointsView, PointView, VmView } from '../schemas.js';
 import type { Button } from './actions.js';
 import { badge, html, part, show, table } from './dom.js';
 import type { Child } from './dom.js';
-import { age, clock, sentence, size } from './format.js';
+import { age, clock, falconCommand, sentence, size } from './format.js';
 import type { Poll } from './poll.js';
 import { command } from './summary.js';
 
@@ -20,7 +20,7 @@ export function scheduleFacts({ schedule, backups, name }: VmView, { last }: Pol
     return [
       html('p', { class: 'short' }, 'No backup is scheduled'),
       html('p', {}, 'Replicas repeat every write, also a mistaken one. To keep earlier states, run:'),
-      command(`falcon schedule ${name} --to TARGET`),
+      command(falconCommand('schedule', name, '--to', 'TARGET')),
     ];
   const newest = last?.points?.at(-1);
   const listedAgeMs = last && newest ? Date.parse(last.now) - Date.parse(newest.at) : null;

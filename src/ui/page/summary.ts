@@ -4,7 +4,7 @@ import { serviceAnswer, survivalAnswer } from './answers.js';
 import type { Answer } from './answers.js';
 import { html } from './dom.js';
 import type { Child } from './dom.js';
-import { sentence } from './format.js';
+import { falconCommand, sentence } from './format.js';
 import { lookOf, stateIcon, stateName } from './states.js';
 
 export function summary(vm: VmView): Element {
@@ -44,7 +44,7 @@ function nextStep({ health, outage, schedule, standby, guest, directory }: VmVie
   const question = 'What should I do?';
   if (standby !== null) {
     const more = 'If the first site is lost, promote this one:';
-    return answer({ question, short: 'Nothing', more }, command(`falcon up ${directory} --promote`));
+    return answer({ question, short: 'Nothing', more }, command(falconCommand('up', directory, '--promote')));
   }
   if (action !== undefined) {
     const [, prose = action, quoted = null] = /^(.*:) (falcon (?:(?!\. ).)*)$/.exec(action) ?? [];
