@@ -224,6 +224,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   }
   if (from.Has("lanProbe")) o.lan_probe = ReadLanProbe(from.Get("lanProbe").As<Napi::Object>());
   o.keep_unproposed = Flag(from, "keepUnproposed");
+  o.bypasses_log = from.Has("bypassesLog") && Flag(from, "bypassesLog");
   o.flows.hash_seed = static_cast<uint64_t>(Number(from, "hashSeed"));
   o.pool.hash_seed = o.flows.hash_seed;
   o.flows.synchronised = o.flows.compared = Flag(from, "synchronised");

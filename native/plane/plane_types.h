@@ -50,6 +50,7 @@ struct PlaneOptions {
   IngressPoolOptions pool;
   LanProbeOptions lan_probe;
   bool keep_unproposed = true;  // lan: flood
+  bool bypasses_log = false;    // a primary's input may reach its guest without a log entry
   // With flows.compared: what holds for most ports, and for some.
   ReleaseMode release = ReleaseMode::kCompared;
   std::vector<std::pair<uint16_t, ReleaseMode>> release_of_ports;

@@ -206,8 +206,7 @@ class GuestPort final : private FlowSink {
   }
 
   [[nodiscard]] bool BypassesLog() const {
-    return options_.flows.passes_all && delivers_early_ && !log_required_ &&
-           checkpoints_.supported();
+    return options_.bypasses_log && delivers_early_ && !log_required_ && checkpoints_.supported();
   }
   // A backup's pool relies on the log to tell which frames the primary has had.
   [[nodiscard]] bool Pools() const { return options_.keep_unproposed && !BypassesLog(); }

@@ -101,6 +101,8 @@ export interface NativePlaneOptions {
   readonly flowsMax?: number;
   /** No connection gets a flow, unless its port has `immediate` output. */
   readonly passesAll?: boolean;
+  /** A primary's input may reach its guest without a log entry. */
+  readonly bypassesLog?: boolean;
   /** Of the guest's service whose silence is noticed; none if it is not said. */
   readonly watchedPort?: number;
   readonly outputQueueBytes: number;

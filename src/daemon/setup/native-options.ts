@@ -68,6 +68,7 @@ export function planeOptions(
           watchedPort: vm.port,
           flowsMax: vm.connectionsMax,
           passesAll: vm.backups === 'passive',
+          bypassesLog: vm.backups === 'passive',
           vmAddresses: addressesOf(vm),
         }
       : {}),
