@@ -12,10 +12,11 @@ import type { Test } from 'tap';
 import { execute, outputOf, Session } from '../../../cluster/chaos/programs.js';
 import type { Argv } from '../../../cluster/chaos/programs.js';
 import { idsIn, postgres, ssh } from '../../../cluster/chaos/workloads.js';
-import { clientNamespace } from '../../../src/api/directory/cluster.js';
+import { clientNamespace, nodePaths } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';
+import { writeIso } from '../../support/iso-images.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { withProtection } from '../../support/steps/bed.js';
@@ -217,6 +218,29 @@ async function killPrimary(t: Test, shop: Shop, holds: () => Promise<void>): Pro
   await withProtection(cluster);
 }
 
+/** Prints `rescued` on the serial port, and halts. */
+const rescueCode = Buffer.from([
+  ...[0xba, 0xf8, 0x03], // mov dx, 0x3f8
+  ...[...Buffer.from('rescued\n')].flatMap((byte) => [0xb0, byte, 0xee]), // mov al, byte; out dx, al
+  ...[0xf4, 0xeb, 0xfd], // halt
+]);
+
+async function bootRescue(t: Test, shop: Shop): Promise<void> {
+  const { cluster } = shop;
+  await shop.falcon('rescue', '--iso', writeIso(scratch, 'rescue.iso', rescueCode).path);
+  const old = await withProtection(cluster);
+  const log = join(nodePaths(cluster.directory, old.node).directory, 'console.log');
+  t.ok(await until(() => readFileSync(log, 'latin1').includes('rescued')), 'its code has run');
+  cluster.signalHost(old, 'SIGKILL');
+  await cluster.primary(old.view, waitMs);
+  await shop.falcon('up', '--node', old.node);
+  await withProtection(cluster);
+  t.match(await shop.falcon('status'), 'this boot is from the rescue image rescue.iso');
+  await shop.falcon('reset');
+  const rebooted = await Shop.connect(t, cluster);
+  t.same(await rebooted.lostRows(shop.rows), [], "the next boot is Debian's, with every row");
+}
+
 async function startDebian(t: Test): Promise<LiveCluster> {
   execFileSync(join(repositoryRoot, 'cluster/setup'), [
     join(repositoryRoot, 'cluster/chaos/client-packages'),
@@ -287,4 +311,5 @@ void t.test('routine changes', { skip: whyNoNamespaces() ?? false, timeout }, as
       }
     },
   );
+  await t.test('a rescue image boots once', { timeout }, (t) => bootRescue(t, shop));
 });
