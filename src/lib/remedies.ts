@@ -127,7 +127,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   NO_DISPLAY: 'Use the serial console, or set `vm.hardware.display` to `vga` while the cluster is down.',
   ORIGIN_REFUSED: 'Open the page at the address that `falcon ui` printed.',
   OUTPUT_DIVERGED:
-    'None: the backup is resynced. If it recurs, see `falcon divergence` and [output masks](../concepts/divergence.md).',
+    'None: the backup is resynced. If it recurs, see `falcon divergence` and [output masks](../concepts/output-modes.md#masks).',
   PAGE_SET: retried,
   PEER_REFUSED:
     "Check that both hosts have the same `secret` and cluster name, and that the peer's host was not replaced.",

@@ -61,7 +61,7 @@ export const outputSchema = z.strictObject({
     .describe('How long a check waits for a lagging guest.'),
   masks: list(portMasksSchema, { min: 0, max: 64 })
     .default([])
-    .describe('Output that [may differ](../concepts/divergence.md) between guests.'),
+    .describe('Output that [may differ](../concepts/output-modes.md#masks) between guests.'),
   primaryDiverged: z
     .enum(['heal-backups', 'transfer-leadership'])
     .default('heal-backups')
