@@ -16,6 +16,7 @@ import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { startBrowser, watchPage } from '../../support/browser.js';
 import { temporaryDirectory } from '../../support/directory.js';
+import { writeIso } from '../../support/iso-images.js';
 import { Machines, whyNoMachines } from '../../support/machines.js';
 
 const timeout = 1_500_000;
@@ -85,8 +86,8 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
   const machines = await Machines.start({ names: ['h1', 'h2', 'h3'], deb, shared, cockpit: true });
   t.teardown(() => machines.stop());
   const users = `useradd -m -G sudo owner && useradd -m visitor && printf '%s:${password}\\n' owner visitor | chpasswd`;
-  const image =
-    'mkdir -p /var/lib/libvirt/images && head -c 1M /dev/urandom >"/var/lib/libvirt/images/<b>.iso"';
+  writeIso(shared, 'disc.iso');
+  const image = 'install -D /var/lib/falcon-shared/disc.iso "/var/lib/libvirt/images/<b>.iso"';
   t.match(machines.ssh('h1', `${users} && ${image}`), { status: 0 });
   t.match(machines.ssh('h3', `${users} && rm .ssh/id_ed25519`), { status: 0 });
   const directory = join(temporaryDirectory(t), 'c');
