@@ -1,12 +1,13 @@
 /**
- * Adaptive failure detection. A needless failover costs clients more than a short stall, so the configured times are
- * only the fastest: each false alarm doubles the lease, and a stable period halves it again.
+ * Adaptive failure detection. A needless failover costs clients more than a short stall, so the configured
+ * timeouts are only the minimum: each false alarm doubles the lease, and a stable period halves it again.
  *
- * The factor, the stretch, travels in every heartbeat and its echo. The primary uses a stretched lease only when a majority
- * has echoed it (native/plane/gate.h), and a member waits by the stretch that it acknowledged last. A member that has
- * restarted has forgotten that, and waits by the highest.
+ * Every heartbeat and its echo carry this factor, the stretch. The primary uses a stretched lease only after
+ * a majority has echoed it (native/plane/gate.h), and a backup waits by the stretch that it acknowledged
+ * last. A restarted member has forgotten that value, so it assumes the highest.
  *
- * An idle VM gets a stretched lease too, so that its replicas can sleep. That ends with the idleness, and is not inherited.
+ * An idle VM also gets a stretched lease, so that its replicas can sleep. That stretch ends when the VM
+ * wakes, and the next primary does not inherit it.
  */
 import type { CoreOptions, Milliseconds } from './types.js';
 
@@ -16,23 +17,26 @@ export type Waits = Pick<
 >;
 
 export interface AdaptiveLeaseOptions {
-  /** A stretched lease is no longer, unless the configured one is long itself. The same on all members. */
+  /** The limit of a stretched lease, unless the configured lease is itself long. Equal on all members. */
   readonly ceilingMs: Milliseconds;
-  /** A deposed primary that is back within so long was a false alarm. It asks for a longer lease for as long. */
+  /**
+   * A primary that is deposed within this time of holding a lease counts a false alarm, and requests a longer
+   * lease for as long.
+   */
   readonly falseAlarmMs: Milliseconds;
   readonly decayMs: Milliseconds;
 }
 
-/** A long lease may grow by this factor, up to so many ceilings. */
+/** A long lease may still grow by this factor, up to this multiple of the ceiling. */
 const longLeaseFactor = 4;
 
-/** A power of two. It never grows with the lease, so it is safe throughout a change of `timing`. */
+/** A power of two. It never increases with `leaseMs`, so it stays safe during a change of `timing`. */
 export function highestStretch(leaseMs: Milliseconds, ceilingMs: Milliseconds): number {
   const forLong = Math.min(longLeaseFactor, (longLeaseFactor * ceilingMs) / leaseMs);
   return 2 ** Math.floor(Math.log2(Math.max(ceilingMs / leaseMs, forLong, 1)));
 }
 
-/** Election timeouts move with the end of the lease, and keep their spread. */
+/** The election timeouts shift with the lease's expiry, and keep their spread. */
 export function stretched(waits: Waits, stretch: number): Waits {
   const extraMs = (stretch - 1) * (waits.leaseMs + waits.driftMarginMs);
   return {
@@ -43,7 +47,7 @@ export function stretched(waits: Waits, stretch: number): Waits {
   };
 }
 
-/** What a member waits for after a restart. */
+/** The timeouts that a member assumes after a restart. */
 export function longestWaits(waits: Waits, ceilingMs: Milliseconds): Waits {
   return stretched(waits, highestStretch(waits.leaseMs, ceilingMs));
 }
@@ -54,11 +58,11 @@ export interface LeaseFacts {
   readonly leaseMs: Milliseconds;
   /** null: there is no lease. */
   readonly leaseEndsAt: Milliseconds | null;
-  /** The highest stretch that another member asks for. */
+  /** The highest stretch that another member requests. */
   readonly wanted: number;
   /** The stretch that the VM's idleness allows; 1: it is not idle. */
   readonly idle: number;
-  /** The time since the last tick was planned. */
+  /** The gap since the last tick was a planned sleep. */
   readonly slept: boolean;
 }
 
@@ -68,33 +72,33 @@ export function idleStretch(leaseMs: Milliseconds, idleLeaseMs: Milliseconds): n
 }
 
 export class AdaptiveLease {
-  /** What this replica leads by, or has acknowledged last. */
+  /** The stretch that this replica leads with, or has acknowledged last. */
   stretch = 1;
-  /** The stretch that false alarms have led to. It is lower only while the VM is idle. */
+  /** The stretch that false alarms account for. It is below `stretch` only while the VM is idle. */
   adapted = 1;
   private readonly options: AdaptiveLeaseOptions;
   private alarm = { stretch: 1, until: -Infinity };
   private stableSince: Milliseconds | null = null;
-  /** When this replica was last seen to hold a lease, and when that was to end. */
+  /** When this replica was last seen to hold a lease, and that lease's expiry. */
   private held = { at: -Infinity, endsAt: -Infinity };
 
   constructor(options: AdaptiveLeaseOptions) {
     this.options = options;
   }
 
-  /** What this replica asks the primary for. */
+  /** The stretch that this replica requests from the primary. */
   wanted(now: Milliseconds): number {
     return now < this.alarm.until ? this.alarm.stretch : 1;
   }
 
-  /** `idle`: the stretch that the primary would ask for if the VM were idle. */
+  /** `idle`: the stretch that the primary would use if the VM were idle. */
   follow(stretch: number, idle: number): void {
     this.stretch = stretch;
     this.adapted = stretch === idle ? Math.min(this.adapted, stretch) : stretch;
     this.stableSince = null;
   }
 
-  /** This replica has lost its leadership without having handed it over. */
+  /** This replica has lost the leadership other than by a transfer. */
   deposed(now: Milliseconds): void {
     const { falseAlarmMs } = this.options;
     if (now - this.held.at < falseAlarmMs)
@@ -105,7 +109,7 @@ export class AdaptiveLease {
   /** On every tick of a primary. */
   lead({ now, leaseMs, leaseEndsAt, wanted, idle, slept }: LeaseFacts): void {
     const before = this.adapted;
-    // By the lease as it was at the last tick, so that a stall of this host counts.
+    // Uses the lease of the previous tick, so that a stall of this host counts.
     const closeCall = !slept && this.held.endsAt - now < (before * leaseMs) / 2;
     if (leaseEndsAt !== null && leaseEndsAt > now) this.held = { at: now, endsAt: leaseEndsAt };
     if (closeCall || this.stableSince === null) this.stableSince = now;
@@ -114,7 +118,8 @@ export class AdaptiveLease {
     this.adapted = Math.min(Math.max(decayed, wanted, this.wanted(now)), highest);
     if (this.adapted !== before) this.stableSince = now;
     const next = Math.min(Math.max(this.adapted, idle), highest);
-    // A lower stretch shortens the lease at once. None of it would be left until the heartbeats are fast again.
+    // Lowering the stretch shortens the lease at once, so it could expire before the faster heartbeats renew
+    // it.
     const lapses = leaseEndsAt !== null && leaseEndsAt - now < (this.stretch - next + 1 / 2) * leaseMs;
     const wakes = this.stretch > before && next < this.stretch;
     if (!(wakes && lapses)) this.stretch = next;

@@ -1,7 +1,4 @@
-/**
- * What the core needs to know about logs: which of two is newer, up to where they are the same, which view an
- * op belongs to.
- */
+/** Compares two logs: the view of an op, the end of their common prefix, and where replication starts. */
 import { agreementOp } from '../wire/view-table.js';
 import type { LogBase, LogTail } from '../wire/view-table.js';
 import { zeroViewstamp } from '../wire/viewstamp.js';
@@ -10,12 +7,12 @@ import { assert } from '../lib/assert.js';
 
 export const emptyTail: LogTail = { last: zeroViewstamp, commitOp: 0, table: [] };
 
-/** Entries of this log that are certainly committed; a commit op may run ahead of the log that holds it. */
+/** The last op of this log that is known to be committed. The commit op may be ahead of the local log. */
 export function committedHere(tail: LogTail): Op {
   return Math.min(tail.commitOp, tail.last.op);
 }
 
-/** The viewstamp of entry `op` of the log; (0, 0) where the table does not reach so far back. */
+/** The viewstamp of entry `op`; (0, 0) if the view table does not reach back that far. */
 export function stampAt(tail: LogTail, op: Op): Viewstamp {
   assert(op <= tail.last.op, `op ${op} is behind the end of the log at ${tail.last.op}`);
   for (let i = tail.table.length - 1; i >= 0; i--) {
@@ -25,7 +22,7 @@ export function stampAt(tail: LogTail, op: Op): Viewstamp {
   return zeroViewstamp;
 }
 
-/** True if the table does not say of which view each entry behind `op` is. */
+/** True if the view table does not cover all entries after `op`. */
 function beginsAfter(tail: LogTail, op: Op): boolean {
   const first = tail.table[0];
   return first !== undefined && first.firstOp > op + 1;
@@ -38,13 +35,14 @@ function shareView(a: LogTail, b: LogTail): boolean {
 }
 
 /**
- * The op behind which a backup with log `theirs` must cut to go on from the primary with log `own`; null if the
- * tables do not say.
+ * The op after which a backup with log `theirs` must truncate to follow a primary with log `own`; null if the
+ * view tables cannot determine it.
  *
- * What is committed at the backup is in the primary's log (it could not have won without it), so the logs agree
- * at least up to there. Without any view in common this is the exact answer as long as both tables reach back
- * to there. A table can be shorter (old segments released, rows left out of a message); then cutting
- * could take away entries that are committed thanks to this backup, and the backup needs a state transfer.
+ * The primary holds every entry that the backup has committed, or it could not have won, so the logs agree at
+ * least that far. If they share no view, that is the exact answer, provided that both tables reach back to
+ * that op. A table may be shorter, because old segments were released or a message omitted rows. Truncating
+ * could then drop entries that were committed with this backup's acknowledgement, so the backup needs a state
+ * transfer.
  */
 export function agreeWith(own: LogTail, theirs: LogTail): Op | null {
   const committed = committedHere(theirs);
@@ -61,18 +59,18 @@ export function agreeWith(own: LogTail, theirs: LogTail): Op | null {
 
 export interface FeedStart {
   readonly agreeOp: Op;
-  /** The other log begins anew behind this, at `agreeOp`; null: it goes on. */
+  /** The backup's log restarts after this entry, which is at `agreeOp`; null: it continues. */
   readonly base: LogBase | null;
 }
 
 /**
- * Where a primary with log `own`, of which it can read what is behind `base`, begins to feed a backup with log
- * `theirs`; null if it cannot.
+ * Where a primary with log `own`, readable after `base`, starts to replicate to a backup with log `theirs`;
+ * null if it cannot.
  *
- * If the backup ends, or parts, before `base`, it is told to take the place behind `base` for the end of its log. All up to
- * there is committed and in this log, so it then stands for no less than before, provided that it holds nothing of this log
- * behind `base`, which it would lose: entries that count because this backup has acknowledged them. What it holds there
- * of no use to anybody, as whatever `follow` cuts off.
+ * If the backup's log ends or diverges before `base`, it is discarded and restarts after `base`. Everything
+ * up to there is committed, so the new log counts for at least as much in an election. That is safe only if
+ * the backup holds no entry of `own` after `base`, which may have been committed with its acknowledgement.
+ * Divergent entries may be dropped, as by any `follow`.
  */
 export function feedStart(own: LogTail, theirs: LogTail, base: LogBase): FeedStart | null {
   const agreeOp = agreeWith(own, theirs);

@@ -1,9 +1,10 @@
 /**
- * The consensus core: one function from an event to a list of effects. It decides who leads, in which view, who
- * votes for whom and who follows from which op. It reads no clock, draws no randomness of its own, waits for nothing.
+ * The consensus core: one function from an event to a list of effects. It decides who leads in which view,
+ * who gets a vote, and from which op a backup follows. It reads no clock, has no randomness of its own and
+ * never blocks.
  *
- * The order in which effects are appended is the contract (see types.ts). A new reader goes from here to
- * recv-pre-vote, recv-vote, on-promised, recv-view-state, recv-follow, in the order of an election.
+ * Effects must be executed in order (types.ts). To follow an election, read recv-pre-vote, recv-vote,
+ * on-promised, recv-view-state and recv-follow.
  */
 import { assert, unreachable } from '../lib/assert.js';
 import type { LogTail } from '../wire/view-table.js';
@@ -45,9 +46,9 @@ import {
 import type { CoreOptions, Effect, Event, HardState, Message, Milliseconds, NodeId, Role } from './types.js';
 
 export type Phase =
-  | 'starting' // neither votes nor stands yet
+  | 'starting' // neither votes nor campaigns yet
   | 'waiting' // knows no primary
-  | 'joining' // knows the primary, takes no entries yet
+  | 'joining' // knows the primary, accepts no entries yet
   | 'following'
   | 'asking' // for pre-votes
   | 'promising' // waits for the data plane
@@ -67,11 +68,11 @@ export interface CoreStatus {
     readonly to: NodeId;
     readonly phase: 'holding' | 'catching-up' | 'surrendering' | 'handed';
   } | null;
-  /** Peers that take this primary's entries; empty on others. */
+  /** On the primary: the peers that accept its entries. Empty on backups. */
   readonly followers: readonly NodeId[];
-  /** Peers that this primary cannot bring into its view. */
+  /** Peers that this primary cannot replicate to. */
   readonly apart: readonly NodeId[];
-  /** Peers whose log began anew on this primary's word, and with which op. */
+  /** Peers whose log this primary has restarted from a base, with the new first op. */
   readonly anew: ReadonlyMap<NodeId, Op>;
 }
 
@@ -81,8 +82,8 @@ export class Core {
   private cachedStatus: CoreStatus | null = null;
 
   /**
-   * `hard`: what the hard-state file holds. `startedAt`: now, on the clock of the events. `tail`: the log as the scan at start found
-   * it. The data plane must have been told to accept and acknowledge nothing below `hard.view` before the first event.
+   * `hard`: the contents of the hard-state file. `startedAt`: now, on the clock of the events. `tail`: the
+   * log as recovered at startup. Before the first event, the data plane must be fenced at `hard.view`.
    */
   constructor(options: CoreOptions, hard: HardState, startedAt: Milliseconds, tail: LogTail) {
     this.s = new State(options, hard, startedAt, tail);
@@ -110,7 +111,7 @@ export class Core {
     return (this.cachedStatus ??= this.makeStatus());
   }
 
-  /** When the election timeout is due; null: it is not armed. */
+  /** When the election timeout expires; null: it is not armed. */
   get electionAt(): Milliseconds | null {
     return this.s.role === 'primary' ? null : this.s.election.deadline;
   }
@@ -239,7 +240,7 @@ function onMail(s: State, from: NodeId, message: Message): void {
   }
 }
 
-/** The one mail that had to wait for a promise. */
+/** Delivers the message that a promise has deferred. */
 function deliverKept(s: State): void {
   const kept = s.kept;
   s.kept = null;
@@ -249,7 +250,7 @@ function deliverKept(s: State): void {
 function onProgress(s: State, event: Extract<Event, { type: 'progress' }>): void {
   s.base = event.base;
   s.committed = event.committed;
-  // The log of a promise is exact; a word from before it would be older.
+  // The tail of a promise is exact. A progress report may predate it.
   if (s.promising !== null || s.tail !== null) return;
   s.lastOp = event.lastOp;
   s.durableOp = event.durableOp;
@@ -284,7 +285,7 @@ function onPeerGuest(s: State, node: NodeId, whole: boolean | null): void {
     targetLost(s, node, `replica ${node} no longer has a consistent guest`);
 }
 
-/** What holds after every step. */
+/** The invariants that hold after every step. */
 function checkInvariants(s: State, viewBefore: View): void {
   assert(s.hard.view >= viewBefore, 'the view went back');
   assert(s.promising === null || s.role !== 'primary', 'primary while another view is promised');

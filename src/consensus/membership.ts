@@ -1,10 +1,11 @@
 /**
  * Changes of the membership. Each adds or removes at most one voter, so majorities before and after it overlap.
  *
- * A membership takes effect on a member when that member learns that it is committed, so some may lag. Before a primary
- * proposes a change, the present membership must be *confirmed*: it was proposed in this primary's view, and a majority of
- * its voters have stored it while in that view. Voters refuse candidates with an older membership, so from then on no
- * older one can elect anybody. docs/internals/consensus.md gives the reasons in full.
+ * A membership takes effect on a member when that member learns that it is committed, so some may lag. Before
+ * a primary proposes a change, the present membership must be *confirmed*: it was proposed in this primary's
+ * view, and a majority of its voters have stored it while in that view. Voters refuse candidates with an
+ * older membership, so from then on no older membership can win an election. docs/internals/consensus.md
+ * gives the reasons in full.
  */
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
@@ -20,7 +21,7 @@ export type MemberChange =
   | { readonly type: 'add'; readonly member: NewMember }
   | { readonly type: 'promote' | 'remove'; readonly name: string };
 
-/** What a peer has stored, and the view that it was in when it said so. */
+/** A peer's stored membership, and its view when it reported that. */
 export interface Stored {
   readonly membership: Membership;
   readonly view: View;
@@ -40,8 +41,8 @@ export function memberNamed({ members }: Membership, name: string): Member | und
 }
 
 /**
- * Whether `self` goes on with `next`. A member ignores a membership without itself: lagging is always safe, and a removal
- * that is not confirmed may be superseded. A recovery excludes all who did not make it.
+ * Whether `self` adopts `next`. A member ignores a membership that omits it: lagging is always safe, and an
+ * unconfirmed removal may be superseded. A recovery excludes all members that took no part in it.
  */
 export function adopts(self: Member, current: MembershipVersion, next: Membership): boolean {
   const seat = memberNamed(next, self.name);
@@ -49,7 +50,7 @@ export function adopts(self: Member, current: MembershipVersion, next: Membershi
   return included && next.recoveries === current.recoveries && compareVersions(next, current) > 0;
 }
 
-/** As `self`, the primary of `view`, can tell. */
+/** Whether `current` is confirmed, as seen by `self`, the primary of `view`. */
 export function isConfirmed(
   current: Membership,
   self: NodeId,
@@ -71,7 +72,7 @@ export function isMade(current: Membership, change: MemberChange): boolean {
   return change.type === 'remove' ? role === undefined : role !== 'learner';
 }
 
-/** Why the primary `self` cannot make the change, however long it waits; null: it can. */
+/** Why the primary `self` must reject the change instead of waiting; null: it is allowed. */
 export function refusalOf(current: Membership, self: NodeId, change: MemberChange): string | null {
   if (isMade(current, change)) return null;
   if (change.type !== 'add')
@@ -87,7 +88,7 @@ export function restated(current: Membership, view: View): Membership {
   return { ...current, view, count: current.count + 1 };
 }
 
-/** `replaced`: the highest incarnation that `falcon member replace` has given out. */
+/** `replaced`: the highest incarnation that `falcon member replace` has assigned. */
 export function changed(current: Membership, change: MemberChange, replaced: number): Membership {
   assert(!isMade(current, change), 'a change changes something');
   const next = restated(current, current.view);
@@ -107,7 +108,7 @@ export function changed(current: Membership, change: MemberChange, replaced: num
   return { ...next, members: members.toSpliced(at, 1), retired: Math.max(retired, member.incarnation) };
 }
 
-/** The survivor alone. No majority agrees to this: an operator vouches that the others are gone. */
+/** A membership of the survivor alone. No majority approves it: an operator asserts that the others are gone. */
 export function recovered(current: Membership, self: Member): Membership {
   const retired = Math.max(current.retired, ...current.members.map(({ incarnation }) => incarnation));
   return {

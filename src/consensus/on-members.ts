@@ -1,4 +1,4 @@
-/** The core's side of a change of the membership (membership.ts). */
+/** Applies a membership change (membership.ts) to the core. */
 import { assert } from '../lib/assert.js';
 import { onStaleView } from './recv-view-state.js';
 import { loseElection } from './recv-vote.js';
@@ -16,7 +16,7 @@ export function onMembers(s: State, { seats, view, recovered }: Extract<Event, {
   assert(s.role !== 'primary' || s.isVoter(s.options.self), 'a primary is a voter');
   for (const peer of s.peers.values()) peer.outdated = true;
   if (!recovered || !s.hard.recovering) return;
-  // Nobody is left to fetch lost entries from.
+  // No member remains to fetch the lost entries from.
   s.hard = { ...s.hard, recovering: false };
   s.out.push({ type: 'persist', state: s.hard });
   armElection(s, s.now);

@@ -1,6 +1,6 @@
 /**
- * The data plane has answered a promise: nothing below the view is acknowledged any more, so the log and the time of
- * the last acknowledged heartbeat are final. Here, and only here, views are entered and votes decided.
+ * The data plane has completed a promise. It acknowledges nothing below the view any more, so the log and the
+ * time of the last acknowledged heartbeat are final. A new view is entered only from here.
  */
 import { assert } from '../lib/assert.js';
 import { joinView } from './recv-follow.js';

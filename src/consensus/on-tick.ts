@@ -1,6 +1,4 @@
-/**
- * Time passing: suspicion, repeats, and the end of a lease that cannot be renewed.
- */
+/** Timers and connection events: failure detection, retransmission and the primary's quorum check. */
 import { assert } from '../lib/assert.js';
 import { askAgain, giveUpAsking, mayStand, startAsking } from './recv-pre-vote.js';
 import { acceptPrimary, showLog } from './recv-follow.js';
@@ -12,10 +10,10 @@ import { randomBetween } from './timer.js';
 import { considerHandOver, targetLost, transferTick } from './transfer.js';
 import type { Event, Milliseconds, NodeId } from './types.js';
 
-/** Candidates woken by the same broken connection spread over this time. */
+/** Candidates that the same connection loss wakes are spread over this time. */
 const hintSpreadMs = 8;
 
-/** Members that should not win stand this many of the longest election timeouts later. */
+/** Members without an eligible guest campaign later, by this many maximum election timeouts. */
 const lastResortTimeouts = 2;
 
 export function onTick(s: State, slept: boolean): void {
@@ -34,7 +32,7 @@ export function onTick(s: State, slept: boolean): void {
   transferTick(s);
 }
 
-/** Timeouts count from when the messages leave. */
+/** Timeouts count from when the messages are sent, so the fsync's duration is added to them. */
 export function onPersisted(s: State): void {
   const tookMs = s.now - s.lastTickAt;
   s.lastTickAt = s.now;
@@ -44,7 +42,10 @@ export function onPersisted(s: State): void {
   if (s.election.deadline !== null) s.election.armAt(s.election.deadline + tookMs);
 }
 
-/** After a pause of this process everything looks overdue, while what came in meanwhile has not been read yet. */
+/**
+ * After a stall of this process all timeouts look expired, but the messages that arrived meanwhile are still
+ * unread.
+ */
 function noticeOwnPause(s: State): void {
   const pausedMs = s.now - s.lastTickAt;
   s.lastTickAt = s.now;
@@ -54,7 +55,10 @@ function noticeOwnPause(s: State): void {
   else armElection(s, s.now);
 }
 
-/** A pause too short to miss a whole timeout can still be most of one. Once per silence, so that slow ticks delay no election for long. */
+/**
+ * A shorter stall can still consume most of the timeout. It is excused once per silence, so that slow ticks
+ * cannot postpone an election for long.
+ */
 function excuseShortPause(s: State, pausedMs: Milliseconds): void {
   const paused = pausedMs > s.options.electionTimeoutMinMs / 2;
   if (!paused || s.role === 'primary' || s.hintedAt !== null || s.election.deadline === null) return;
@@ -63,7 +67,10 @@ function excuseShortPause(s: State, pausedMs: Milliseconds): void {
   s.election.armAt(s.election.deadline + pausedMs);
 }
 
-/** Rule "quorum check": a primary that reaches no majority for an election timeout steps down (its gate is closed long since). */
+/**
+ * Rule "quorum check": a primary steps down once its lease has been expired for an election timeout. Its gate
+ * closed at the expiry.
+ */
 function resignWithoutLease(s: State): void {
   const phase = s.transfer?.phase;
   if (phase === 'surrendering' || phase === 'handed' || s.now < s.reroutingUntil) return;
@@ -94,8 +101,8 @@ function tickAsking(s: State): void {
 }
 
 /**
- * Waits for `follow`: the primary may have lost the answer, or not have noticed that a stream broke. A log that may have
- * moved since it was last shown is looked at again, under a new promise of the same view.
+ * Retries while waiting for `follow`: the primary may have lost the reply, or missed that the stream broke.
+ * If the log may have changed since its tail was sent, a new promise of the same view fixes the tail again.
  */
 function tickJoining(s: State): void {
   if (s.promising !== null || s.primary === null || s.role !== 'backup' || s.now < s.joinRetryAt) return;
@@ -112,24 +119,30 @@ function tickElection(s: State): void {
   startAsking(s);
 }
 
-/** What a member whose guest is in doubt leaves to the others: time for an election among them. */
+/** The head start that a member with an impaired guest gives the others: the time of one election. */
 const doubtMs = 15;
 
-/** Rule "guests first": a member that could only hand over again lets those stand first that need not. */
+/**
+ * Rule "guests first": a member that would have to hand over lets members with an eligible guest campaign
+ * first.
+ */
 function lastResortDelayMs(s: State): Milliseconds {
   const witness = s.isWitness(s.options.self);
   if (s.guestWhole && !witness) return s.guestDoubtful ? doubtMs : 0;
   const suspect = s.primary ?? s.suspect;
   for (const [node, peer] of s.peers) {
     if (peer.link !== 'up' || node === suspect || s.isWitness(node) || !s.isVoter(node)) continue;
-    // It has had its turn, and lacks this replica's vote.
+    // That peer has just campaigned, and was refused for its older log.
     if (s.now - peer.olderLogAt < s.options.electionTimeoutMaxMs) continue;
     if (peer.guestWhole || witness) return lastResortTimeouts * s.options.electionTimeoutMaxMs;
   }
   return 0;
 }
 
-/** Repeats that a backup gives its primary to ask for its log, after their connection was made anew, before it speaks first. */
+/**
+ * After a reconnection, a backup waits this many retry intervals for `new-view` before it sends its tail
+ * unasked.
+ */
 const joinPatience = 4;
 
 /** The data plane acknowledged a heartbeat. */
@@ -138,7 +151,7 @@ export function onHeard(s: State, event: Extract<Event, { type: 'heard' }>): voi
   s.heardAt = event.at;
   if (event.view !== s.hard.view || s.promising !== null) return;
   acceptPrimary(s, event.from);
-  // What was on its way when the hint came proves nothing yet.
+  // A heartbeat that was in flight when the suspicion arose does not clear it.
   const doubted = s.peer(event.from).link !== 'up';
   if (s.hintedAt !== null && doubted && event.at < s.hintedAt + s.stickyMs()) {
     askSoon(s);
@@ -148,7 +161,7 @@ export function onHeard(s: State, event: Extract<Event, { type: 'heard' }>): voi
   armElection(s, Math.min(event.at, s.now));
 }
 
-/** As soon as this replica's own lease rule allows, a little spread. */
+/** Starts a pre-vote as soon as the lease rule allows, with a little jitter. */
 function askSoon(s: State): void {
   const lapsesAt = s.heardAt === null ? s.now : Math.max(s.now, s.heardAt + s.stickyMs());
   s.election.armAt(Math.max(lapsesAt + randomBetween(s.options.random, 0, hintSpreadMs), s.votesFrom));
@@ -165,7 +178,7 @@ export function onPeerDown(s: State, node: NodeId): void {
   suspectPrimary(s, node);
 }
 
-/** Rule "wait for a path": it extends no lease, and delays an election by at most twice `waitMs` for one silence. */
+/** Rule "wait for a path": it extends no lease, and delays an election by at most twice `waitMs` per silence. */
 export function onPeerRerouting(s: State, node: NodeId, waitMs: Milliseconds): void {
   if (s.role !== 'primary' && s.primary !== node) return;
   const lapsedAt = s.role === 'primary' ? s.leaseEndsAt : s.heardAt && s.heardAt + s.options.leaseMs;
@@ -174,7 +187,7 @@ export function onPeerRerouting(s: State, node: NodeId, waitMs: Milliseconds): v
   s.asking = null;
 }
 
-/** Nothing that was agreed on is touched: the connection is there, and what comes over it counts. */
+/** Keeps the replication state: the connection is still open, and its messages remain valid. */
 export function onPeerDoubt(s: State, node: NodeId, doubted: boolean): void {
   const peer = s.peer(node);
   if (peer.link === 'down') return;
@@ -182,14 +195,14 @@ export function onPeerDoubt(s: State, node: NodeId, doubted: boolean): void {
   if (doubted) suspectPrimary(s, node);
 }
 
-/** A hint, not a proof: it makes this replica ask; what the voters hold of it is their own lease rule. */
+/** Suspicion only starts a pre-vote early. Each voter still applies its own lease rule. */
 function suspectPrimary(s: State, node: NodeId): void {
   if (s.role === 'primary' || s.primary !== node || s.candidacy !== null) return;
   s.hintedAt = s.now;
   askSoon(s);
 }
 
-/** Whatever was agreed on over the old connection must be agreed on again. */
+/** Everything that was negotiated on the old connection must be negotiated again. */
 function newConnection(s: State, node: NodeId): void {
   resetReplication(s.peer(node));
   if (s.following !== null && s.following.primary === node) s.following.broken = true;

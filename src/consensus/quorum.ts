@@ -1,10 +1,8 @@
-/**
- * Majorities. Two quorums of the same members always share one, and everything here rests on that.
- */
+/** Majority quorums. Safety rests on the fact that any two of them intersect. */
 import { assert } from '../lib/assert.js';
 import type { NodeId } from './types.js';
 
-/** Replicas that make a majority of `memberCount` = 2f+1: f+1. */
+/** The size of a majority: f+1 of 2f+1 members. */
 export function quorumSize(memberCount: number): number {
   assert(memberCount >= 1, 'a cluster has members');
   return Math.floor(memberCount / 2) + 1;

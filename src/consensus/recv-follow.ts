@@ -1,10 +1,10 @@
 /**
- * A backup joins the view of its primary: it promises the view, shows its log, is told where the logs agree, cuts
- * there and takes entries.
+ * A backup joins its primary's view: it promises the view, sends its log tail, learns where the logs agree,
+ * truncates there and accepts entries.
  *
- * A log is cut only on a `follow` that fits the log as it is now. An old `follow`, repeated by the network after
- * entries of this view were acknowledged, would cut entries away that may be committed: it is known by its
- * `agreeOp`, because a log whose last entry is of this view is already a beginning of the primary's log.
+ * The log is truncated only by a `follow` that matches its current state. A stale `follow`, delivered after
+ * entries of this view were acknowledged, could drop committed entries. Its `agreeOp` identifies it: a log
+ * whose last entry belongs to this view is already a prefix of the primary's, and needs no truncation.
  */
 import { assert } from '../lib/assert.js';
 import type { LogTail } from '../wire/view-table.js';
@@ -24,13 +24,16 @@ import type { MessageOf, State } from './state.js';
 import { settleTransfer } from './transfer.js';
 import type { NodeId } from './types.js';
 
-/** Repeats that the data plane gets to cut the log, or to begin it anew; a `follow` it could not carry out is begun again after that. */
+/**
+ * Retry intervals that the data plane gets to truncate or to restart the log. After them, the join starts
+ * over.
+ */
 const cutPatience = 10;
 const anewPatience = 100;
 
 /**
- * What `new-view` and `follow` have in common: true if the sender is the primary of this replica's view and nothing is
- * under way. Otherwise the message has been answered, kept or dropped.
+ * The checks that `new-view` and `follow` share. True if the sender leads this replica's view and no promise
+ * is pending. Otherwise the message was refused, deferred or dropped, or has started a promise.
  */
 function fromPrimaryOfThisView(
   s: State,
@@ -54,7 +57,7 @@ function fromPrimaryOfThisView(
   return true;
 }
 
-/** Somebody leads the view this replica is in. */
+/** Records that `from` leads this replica's view. */
 export function acceptPrimary(s: State, from: NodeId): void {
   assert(
     s.role !== 'primary' && (s.primary === null || s.primary === from),
@@ -70,8 +73,8 @@ export function acceptPrimary(s: State, from: NodeId): void {
 
 export function onNewView(s: State, from: NodeId, message: MessageOf<'new-view'>): void {
   if (!fromPrimaryOfThisView(s, from, message)) return;
-  // Already taking entries on this connection: the message is late. Otherwise the primary has lost sight of this
-  // log, or the stream broke: a log that has moved since it was shown is looked at again, under a new promise.
+  // If this connection already carries entries, the message is late. Otherwise the primary needs the tail
+  // again. If the log may have changed since the tail was sent, that takes a new promise.
   if (s.following !== null && !s.following.broken) answerFollowing(s);
   else if (s.tail !== null) showLog(s);
   else requestPromise(s, message.view, { kind: 'join', from }, 'its log is asked for again');
@@ -113,9 +116,9 @@ export function onFollow(s: State, from: NodeId, message: MessageOf<'follow'>): 
 }
 
 /**
- * Why a log must not be cut behind `agreeOp` in `view`, or begin anew there; null: it may. A log that is a beginning of
- * the primary's up to its end gives nothing up by standing behind a later entry; another one may have gone on behind
- * the base with entries that nobody else has, which every `follow` cuts off.
+ * Why the log must not be truncated or restarted after `agreeOp` in `view`; null: it may be. A log that ends
+ * at or before the base loses nothing by restarting there. A longer log may lose only an uncommitted suffix
+ * of an older view.
  */
 function followMisfit(tail: LogTail, { view, agreeOp, base }: MessageOf<'follow'>): string | null {
   if (base === null && agreeOp > tail.last.op) return `the log ends at ${tail.last.op}`;
@@ -126,7 +129,7 @@ function followMisfit(tail: LogTail, { view, agreeOp, base }: MessageOf<'follow'
   return null;
 }
 
-/** The data plane has cut the log and takes entries. */
+/** The data plane has truncated the log and accepts entries. */
 export function onFollowing(s: State, view: View): void {
   if (s.promising !== null || view !== s.hard.view || s.following === null) return;
   s.following.done = true;
@@ -141,7 +144,7 @@ function answerFollowing(s: State): void {
     send(s, s.following.primary, { type: 'following', view: s.hard.view });
 }
 
-/** Shows the primary this replica's log; repeated until it says `follow`. */
+/** Sends the log tail to the primary. Repeated until `follow` arrives. */
 export function showLog(s: State): void {
   assert(
     s.tail !== null && s.primary !== null && s.primary !== s.options.self,
@@ -151,7 +154,7 @@ export function showLog(s: State): void {
   send(s, s.primary, { type: 'view-state', view: s.hard.view, tail: s.tail });
 }
 
-/** The promise for joining `from`'s view is there. */
+/** The promise for joining the view of `from` has completed. */
 export function joinView(s: State, view: View, from: NodeId): void {
   assert(s.tail !== null, 'joining without a promised log');
   adoptView(s, view, view === s.hard.view ? s.hard.votedFor : null);
@@ -160,8 +163,8 @@ export function joinView(s: State, view: View, from: NodeId): void {
 }
 
 /**
- * Rule "caught up": the log has lost nothing any more that this replica may have acknowledged, because it holds all
- * that the primary held when it was told to follow, which was after the loss.
+ * Rule "caught up": recovery ends once the log holds all that the primary held when it sent `follow`. That
+ * was after the loss, so it covers every entry that this replica may have acknowledged.
  */
 export function clearRecoveringIfCaughtUp(s: State): void {
   const following = s.following;

@@ -1,6 +1,7 @@
 /**
- * Pre-votes: may I stand? Asking changes nothing anywhere, so a replica that cannot win disturbs nobody
- * (Ongaro's thesis, section 9.6; stickiness: section 4.2.3).
+ * Pre-votes: a replica asks whether it could win before it enters a new view. That changes no persistent
+ * state, so a replica that cannot win disrupts no other (Ongaro's thesis, section 9.6; stickiness: section
+ * 4.2.3).
  */
 import { assert } from '../lib/assert.js';
 import type { View } from '../wire/viewstamp.js';
@@ -12,15 +13,15 @@ import type { MessageOf, State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
 import type { NodeId } from './types.js';
 
-/** Two candidates that the same event woke settle who goes first within this many repeats. */
+/** Two candidates that the same event woke settle their order within this many retry intervals. */
 const duelRepeats = 4;
 
-/** The view above every view that this replica has heard of; it owns no vote in it. */
+/** The view above all known views, in which this replica cannot have voted. */
 function nextView(s: State): View {
   return Math.max(s.hard.view, s.seenView) + 1;
 }
 
-/** May this replica stand at all? (It must also not hear a primary.) */
+/** Whether this replica may campaign, stickiness aside (`hearsPrimary`). */
 export function mayStand(s: State): boolean {
   return (
     s.isVoter(s.options.self) &&
@@ -45,7 +46,7 @@ export function startAsking(s: State): void {
   askAgain(s);
 }
 
-/** Repeats the question to those that have not granted it. A refusal is often only early by a few milliseconds. */
+/** Repeats the request to peers that have not granted it. A refused request was often only milliseconds early. */
 export function askAgain(s: State): void {
   const asking = s.asking;
   assert(asking !== null, 'nothing is asked');
@@ -60,18 +61,18 @@ export function askAgain(s: State): void {
 function standIfGranted(s: State): void {
   const asking = s.asking;
   if (asking === null || !isQuorum(asking.granted, s.options.members)) return;
-  // Own lease rule: this replica is a voter too.
+  // This replica is a voter too, so the lease rule applies to it.
   if (!mayStand(s) || s.hearsPrimary()) return;
   assert(asking.view > s.hard.view, 'standing in a view it may own a vote in');
   requestPromise(s, asking.view, { kind: 'stand', handover: false }, 'pre-votes granted');
 }
 
-/** Null: granted. */
+/** Why the pre-vote is refused; null: it is granted. */
 function refusal(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): string | null {
   if (ask.view <= s.fencedView()) return 'stale view';
   if (s.hard.recovering) return 'recovering';
   if (s.isStarting()) return 'just started';
-  // Rule "stickiness": a voter that still hears a live primary, or is one, does not help to replace it.
+  // Rule "stickiness": a voter refuses while a lease may be valid, its own or one that it has acknowledged.
   if (s.role === 'primary' && s.ownLeaseMayRun()) return 'live primary';
   if (s.role !== 'primary' && s.hearsPrimary()) return 'live primary';
   if (s.peer(from).outdated) return 'newer membership';
@@ -86,13 +87,13 @@ function awaitsElection(s: State, from: NodeId): boolean {
   if (s.promising !== null) return true;
   if (s.role === 'primary') return s.transfer?.phase === 'handed';
   if (s.candidacy !== null) return slowVotersMs(s, s.candidacy) > 0;
-  // The winner's first heartbeat is on its way.
+  // The winner's first heartbeat may be in flight.
   return s.primary === null && s.hard.votedFor !== from && s.now < s.votedAt + s.options.electionTimeoutMaxMs;
 }
 
 /**
- * Rule "no duel": of two replicas that ask at the same time the one with the newer log, else with a guest, else
- * with the lower index goes first. Only for the first moments: it may be unable to win.
+ * Rule "no duel": between simultaneous pre-votes, the newer log has priority, then an eligible guest, then
+ * the lower id. The priority lapses soon, because its holder may be unable to win.
  */
 function goesFirst(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): boolean {
   // The lease covers a round trip.
@@ -120,8 +121,8 @@ export function onPreVoteReply(s: State, from: NodeId, reply: MessageOf<'pre-vot
   s.seenView = Math.max(s.seenView, reply.currentView);
   const asking = s.asking;
   if (asking === null) return;
-  // Rule "a higher view is told": a primary in a lower view can never get this replica's acknowledgement again. It
-  // steps down when it hears so; without this a replica fenced by a lost election would stay outside for ever.
+  // Rule "report a higher view": this replica can never again acknowledge a primary of a lower view, so it
+  // makes that primary step down. Otherwise a replica that a lost election has fenced could never rejoin.
   if (reply.currentView < s.hard.view && reply.reason === 'live primary') refuseStaleView(s, from);
   if (asking.view <= s.seenView) {
     asking.view = nextView(s);
@@ -134,7 +135,7 @@ export function onPreVoteReply(s: State, from: NodeId, reply: MessageOf<'pre-vot
   standIfGranted(s);
 }
 
-/** An asking round that got no quorum: wait and ask again, longer each time. */
+/** The pre-vote round got no quorum: retry with back-off. */
 export function giveUpAsking(s: State): void {
   assert(s.asking !== null, 'nothing to give up');
   s.asking = null;

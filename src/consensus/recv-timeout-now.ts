@@ -1,12 +1,12 @@
 /**
- * TimeoutNow: the primary of this view has given up its lease for good and wants this replica to take over. The
- * target stands at once in the very next view, without pre-votes.
+ * TimeoutNow: the primary has relinquished this view's lease for good, and names this replica as its
+ * successor. The successor campaigns at once in the next view, without a pre-vote.
  */
 import { requestPromise, trace } from './state.js';
 import type { MessageOf, State } from './state.js';
 import type { NodeId } from './types.js';
 
-/** Rule "stale TimeoutNow": only the primary of this very view may say so, to a replica that takes its entries. */
+/** Rule "stale TimeoutNow": it is valid only from the current view's primary, at a replica that follows it. */
 function refusal(s: State, from: NodeId, message: MessageOf<'timeout-now'>): string | null {
   if (message.view !== s.hard.view || message.last.view !== message.view) return 'of another view';
   if (s.promising !== null) return 'another view is being entered';
@@ -28,7 +28,7 @@ export function onTimeoutNow(s: State, from: NodeId, message: MessageOf<'timeout
   standIfLogReaches(s);
 }
 
-/** The primary has seen this log reach its own; this core may hear of it a little later. */
+/** The primary has seen this log catch up, but the local progress report may arrive a little later. */
 export function standIfLogReaches(s: State): void {
   const wanted = s.timeoutNow;
   if (wanted === null) return;

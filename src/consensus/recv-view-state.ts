@@ -1,6 +1,6 @@
 /**
- * The primary brings its backups into its view: it learns each one's log, finds the point of agreement, feeds
- * the stream behind it and says `follow` until the backup answers.
+ * The primary brings its backups into its view: it learns each log tail, finds where the logs agree,
+ * replicates from there, and repeats `follow` until the backup replies.
  */
 import { assert } from '../lib/assert.js';
 import type { LogTail } from '../wire/view-table.js';
@@ -39,7 +39,10 @@ export function onLeading(s: State, event: Extract<Event, { type: 'leading' }>):
   }
 }
 
-/** This replica's log as primary. Entries of its own view at a backup came from here, so it holds them too. */
+/**
+ * The primary's log tail. A backup's entries of this view came from here, so the tail covers them even before
+ * a progress report does.
+ */
 function ownTailFor(s: State, theirs: LogTail): LogTail {
   const own = s.ownTail;
   assert(own !== null, 'not leading yet');
@@ -59,8 +62,9 @@ function askForLog(s: State, node: NodeId, peer: Peer): void {
 function feed(s: State, node: NodeId, peer: Peer): void {
   assert(peer.tail !== null, 'fed without knowing its log');
   const own = ownTailFor(s, peer.tail);
-  // The oldest place that there is leaves the peer the most to give to others. The newest is the last resort: where the logs
-  // part may be unknown, but what a peer has is not behind it, once it has moved on for long enough.
+  // Prefer the oldest base, which leaves the peer the most entries to serve to others. The commit op is the
+  // fallback: even if the point of divergence is unknown, the commit op eventually passes the end of the
+  // peer's log.
   const start =
     feedStart(own, peer.tail, peer.unreadable ? s.committed : s.base) ??
     feedStart(own, peer.tail, s.committed);
@@ -88,8 +92,8 @@ function feed(s: State, node: NodeId, peer: Peer): void {
 }
 
 /**
- * Rule "the last guest stays": a log that begins anew ends the guest that lived by it, so that waits until somebody else has
- * a whole one. Only followers count: what others said of their guests may be of long ago.
+ * Rule "the last guest stays": restarting a log stops the guest that executes it, so that waits until another
+ * member has an eligible guest. Only followers count, because the reports of other peers may be stale.
  */
 function mayHaveLastGuest(s: State, node: NodeId, peer: Peer): boolean {
   if (s.guestWhole || s.isWitness(node) || peer.tail === null || peer.tail.last.op === 0) return false;
@@ -107,7 +111,7 @@ function sayFollow(s: State, node: NodeId, peer: Peer): void {
 export function onViewState(s: State, from: NodeId, message: MessageOf<'view-state'>): void {
   if (s.role !== 'primary' || message.view !== s.hard.view) return;
   const peer = s.peer(from);
-  // A repeated answer gives no new stream, only the word to follow once more.
+  // A duplicate starts no new stream. It only repeats `follow`.
   if (
     (peer.stage === 'fed' || peer.stage === 'following') &&
     peer.tail !== null &&
@@ -116,7 +120,7 @@ export function onViewState(s: State, from: NodeId, message: MessageOf<'view-sta
     sayFollow(s, from, peer);
     return;
   }
-  // A log that has not moved is no nearer than it was.
+  // The peer's log is unchanged, so it still cannot be replicated to.
   if (peer.stage === 'apart' && peer.tail !== null && sameTail(peer.tail, message.tail)) return;
   resetReplication(peer);
   peer.stage = 'known';
@@ -125,15 +129,18 @@ export function onViewState(s: State, from: NodeId, message: MessageOf<'view-sta
 }
 
 /**
- * Feeds those whose log has been learned since. `caughtUpOp` must cover all that was acknowledged before the log
- * was shown, so it waits for the next word of the data plane on where its own log ends.
+ * Starts replication to peers whose tail has arrived. `caughtUpOp` must cover all that was acknowledged
+ * before the peer sent its tail, so this waits for the data plane's next progress report.
  */
 export function feedKnown(s: State): void {
   if (s.role !== 'primary' || s.ownTail === null) return;
   for (const [node, peer] of s.peers) if (peer.stage === 'known') feed(s, node, peer);
 }
 
-/** What it needs is not here any more, or cannot be read. It counts for nothing until a new connection lets it begin further on. */
+/**
+ * The entries that the peer needs are released or unreadable. It counts for nothing until a new connection
+ * restarts its log at a later op.
+ */
 export function onFeedLost(s: State, event: Extract<Event, { type: 'feed-lost' }>): void {
   const peer = s.peers.get(event.node);
   if (peer === undefined || s.role !== 'primary' || event.view !== s.hard.view) return;
@@ -153,7 +160,7 @@ export function onPeerFollowing(s: State, from: NodeId, message: MessageOf<'foll
   peer.unreadable = false;
 }
 
-/** Repeats what has not been answered. */
+/** Retransmits unanswered messages. */
 export function retryPeers(s: State): void {
   if (s.role !== 'primary' || s.ownTail === null) return;
   for (const [node, peer] of s.peers) {
@@ -164,14 +171,14 @@ export function retryPeers(s: State): void {
   }
 }
 
-/** Rule "a higher view is told": nobody above can acknowledge anything to this primary any more. */
+/** Rule "report a higher view": a member in a higher view never acknowledges this primary again. */
 export function onStaleView(s: State, message: MessageOf<'stale-view'>): void {
   s.seenView = Math.max(s.seenView, message.currentView);
   if (s.role === 'primary' && message.currentView > s.hard.view)
     resign(s, `view ${message.currentView} exists`);
 }
 
-/** Where the log of a peer stands, as far as its acknowledgements say. */
+/** Records the op that each peer has acknowledged. */
 export function noteAcked(s: State, acked: ReadonlyMap<NodeId, Op>): void {
   for (const [node, op] of acked) {
     const peer = s.peers.get(node);

@@ -1,7 +1,7 @@
 /**
- * Votes: one per view, on disk before it leaves, only for a log that is not older, never while a lease may run
- * (Raft section 5.4.1 with the lease rule of the thesis, section 6.4.1). A TimeoutNow of the primary lifts
- * the lease rule, because that primary has given its lease up for good, and lifts nothing else.
+ * Votes. A replica votes once per view, persists the vote before sending it, refuses an older log, and
+ * refuses while a lease may be valid (Raft section 5.4.1, with the lease rule of the thesis, section 6.4.1).
+ * A TimeoutNow waives only the lease rule, because its sender has relinquished the lease for good.
  */
 import { assert } from '../lib/assert.js';
 import { compareViewstamps } from '../wire/viewstamp.js';
@@ -53,12 +53,12 @@ function cheapRefusal(s: State, from: NodeId, request: MessageOf<'vote'>): strin
   if (s.hard.recovering) return 'recovering';
   if (s.isStarting()) return 'just started';
   if (request.view === s.hard.view) {
-    // Rule "one vote per view". A view that has a primary needs no other one.
+    // Rule "one vote per view". A view that has a primary needs no election.
     if (s.hard.votedFor !== null && s.hard.votedFor !== from) return 'voted for another';
     if (s.primary !== null) return 'the view has a primary';
     return null;
   }
-  // Rule "stickiness". A primary that has not surrendered knows better than any handover about its lease.
+  // Rule "stickiness". A primary that has not surrendered its lease refuses even a `handover` request.
   if (s.ownLeaseMayRun()) return 'live primary';
   if (s.role !== 'primary' && !request.handover && s.hearsPrimary()) return 'live primary';
   return null;
@@ -84,12 +84,12 @@ export function onVote(s: State, from: NodeId, request: MessageOf<'vote'>): void
     );
 }
 
-/** With the view promised and the log at hand. */
+/** Requires that the view is promised, so that the log tail is final. */
 export function decideVote(s: State, from: NodeId, request: MessageOf<'vote'>): void {
   assert(s.promising === null && s.tail !== null, 'a vote is decided on a promised tail');
   assert(request.view >= s.hard.view, 'a vote in a view of the past');
   const view = request.view;
-  // The same candidate asking again gets the same answer again.
+  // A repeated request gets the same vote.
   if (view === s.hard.view && s.hard.votedFor === from) {
     grant(s, from);
     return;
@@ -114,7 +114,7 @@ export function decideVote(s: State, from: NodeId, request: MessageOf<'vote'>): 
   grant(s, from);
 }
 
-/** The promise for an own candidacy is there. */
+/** The promise for this replica's own candidacy has completed. */
 export function beginCandidacy(s: State, view: View, handover: boolean): void {
   assert(s.tail !== null && s.role === 'candidate', 'a candidate stands on a promised tail');
   assert(view > s.hard.view, 'a candidate stands in a new view');
@@ -130,7 +130,7 @@ export function beginCandidacy(s: State, view: View, handover: boolean): void {
   standWhenLeaseOver(s);
 }
 
-/** The candidate is a voter too: its own vote waits for the lease rule like any other. */
+/** The candidate is a voter too, so its own vote obeys the lease rule. */
 export function standWhenLeaseOver(s: State): void {
   const candidacy = s.candidacy;
   assert(candidacy !== null && candidacy.stage === 'lease-wait', 'not waiting for a lease');
@@ -160,7 +160,7 @@ export function askForVotes(s: State): void {
   winIfElected(s, candidacy);
 }
 
-/** How much longer a candidacy lasts, because voters that have not answered have slow storage. */
+/** The extension of a candidacy for the slow storage of voters that have not replied. */
 export function slowVotersMs(s: State, { granted, refused }: Candidacy): Milliseconds {
   const open = s.peerIds.filter((node) => s.isVoter(node) && !granted.has(node) && !refused.has(node));
   return Math.max(0, ...open.map((node) => voteStorageMs(s, node)));
@@ -182,7 +182,7 @@ export function onVoteReply(s: State, from: NodeId, reply: MessageOf<'vote-reply
     loseElection(s, 'a higher view');
     return;
   }
-  // A vote refused for the lease is asked for again; these two reasons stay for this view.
+  // A vote that was refused for a lease is requested again. These two refusals are final for the view.
   if (reply.reason !== 'voted for another' && reply.reason !== 'newer log') return;
   candidacy.refused.add(from);
   const open = s.peerIds.filter((node) => {
@@ -219,7 +219,7 @@ function winIfElected(s: State, candidacy: Candidacy): void {
   s.out.push({ type: 'lead', view: candidacy.view });
 }
 
-/** Not elected in this view. The next attempt comes soon if the votes were split, later if nobody answered. */
+/** The election is lost. The retry comes soon after a split vote, and later if no voter replied. */
 export function loseElection(s: State, reason: string): void {
   const candidacy = s.candidacy;
   assert(candidacy !== null, 'no election to lose');

@@ -1,10 +1,13 @@
 /**
- * A primary's round trip to its nearest majority, from the renewals of its lease. A lease counts from when its heartbeat
- * was sent, so it is of use only if it is longer than that.
+ * Estimates the primary's round-trip time to its nearest majority from lease renewals. A lease starts when
+ * its heartbeat is sent, so it is useful only if it exceeds that time.
  */
 import type { Milliseconds } from './types.js';
 
-/** The third lowest of eight renewals counts, so a stall is no slow link, and jitter hides none. */
+/**
+ * The estimate is the third lowest of eight samples: a stall does not look like a slow link, and jitter does
+ * not hide one.
+ */
 const samplesKept = 8;
 const rank = 2;
 const roundTripsPerLease = 2;
@@ -13,7 +16,7 @@ export interface Renewal {
   readonly now: Milliseconds;
   /** When the newest heartbeat that a majority has acknowledged was sent; null: there is none. */
   readonly sentAt: Milliseconds | null;
-  /** No two heartbeats are further apart. */
+  /** The longest gap between two heartbeats. */
   readonly intervalMs: Milliseconds;
 }
 
@@ -31,14 +34,15 @@ export class RoundTrip {
     if (sentAt === null) this.ms = this.samples.length = 0;
     if (sentAt === null || sentAt <= this.sentAt) return;
     this.sentAt = sentAt;
-    // The acknowledgement came at some time since the last tick. The estimate moves only as far as it must.
+    // The acknowledgement arrived at some time since the last tick. The sample is the value in that range
+    // that is closest to the estimate.
     const mostMs = now - sentAt;
     if (this.samples.push(Math.min(Math.max(this.ms, mostMs - uncertaintyMs), mostMs)) < samplesKept) return;
     this.ms = Math.max(0, this.samples.toSorted((a, b) => a - b)[rank]!);
     this.samples.shift();
   }
 
-  /** The lowest stretch that suits it. */
+  /** The lowest stretch with which the lease covers `roundTripsPerLease` round trips. */
   stretchFor(leaseMs: Milliseconds): number {
     return 2 ** Math.ceil(Math.log2(Math.max((roundTripsPerLease * this.ms) / leaseMs, 1)));
   }

@@ -1,12 +1,15 @@
 /**
- * What members rely on of each other, and how it changes while replicas run: the times that leases rest on, and whether an entry that
- * was acknowledged is on a disk.
+ * The safety settings, which members rely on in each other, and how they change at run time. They are the
+ * timeouts behind the lease, and the durability of acknowledged entries.
  *
- * A primary lets output leave for one lease after a heartbeat, since whoever acknowledged it helps nobody else into office
- * for as long. So nobody may lead by a longer lease than all others wait for. Two entries of the log change the settings: from
- * `announce` on a member goes by the stricter of both (it leads by the shorter lease, waits for the longer, and forces its log if
- * either says so); `adopt` is proposed when all members have said that they do. `keep` gives the change up, whoever has come how far.
- * So once an `adopt` that asks for disks is committed, every member has on its disk what it has acknowledged.
+ * A primary releases output for one lease after a heartbeat, because the members that acknowledged it do not
+ * vote for that long. So no primary may use a longer lease than any other member waits for. A change
+ * therefore takes two log entries:
+ * - From `announce` on, a member applies the stricter of both settings. It leads with the shorter lease,
+ *   waits for the longer, and fsyncs its log if either setting requires that.
+ * - `adopt` is proposed once all members have confirmed that. `keep` aborts the change instead, at any stage.
+ *
+ * So once an `adopt` of `disk` durability is committed, every member has its acknowledged entries on disk.
  */
 import { areCounts } from '../wire/disk-history.js';
 import type { CoreOptions, Milliseconds } from './types.js';
@@ -27,23 +30,23 @@ export const timingKeys = [
   'electionTimeoutMaxMs',
 ] as const satisfies readonly (keyof Timing)[];
 
-/** As src/api/config/config.ts has it. */
+/** As in src/api/config/config.ts. */
 export type Durability = 'disk' | 'memory';
 
 export interface Safety extends Timing {
   readonly durability: Durability;
 }
 
-/** The first version of the protocol whose members read of another durability in the log. */
+/** The first protocol version that can change the durability through the log. */
 export const durabilityVersion = 10;
 
 export interface SafetyState {
-  /** Changes that were announced so far. */
+  /** The number of changes announced so far. */
   readonly count: number;
   readonly inForce: Safety;
-  /** Announced, and not in force yet; null: nothing is. */
+  /** Announced, but not adopted yet; null: no change is pending. */
   readonly next: Safety | null;
-  /** Whoever shall go on with this log must speak this version of the protocol; 0: any. */
+  /** The lowest protocol version that may continue this log; 0: any. */
   readonly version: number;
 }
 
@@ -51,7 +54,7 @@ export type SafetyEntry =
   | { readonly step: 'announce'; readonly count: number; readonly from: Safety; readonly to: Safety }
   | { readonly step: 'adopt' | 'keep'; readonly count: number };
 
-/** The state behind a committed entry. The same object: the entry comes too late, and changes nothing. */
+/** The state after a committed entry. A stale entry returns the same object. */
 export function applied(state: SafetyState, entry: SafetyEntry): SafetyState {
   const { count, inForce, next } = state;
   if (entry.step === 'announce') {
@@ -63,17 +66,17 @@ export function applied(state: SafetyState, entry: SafetyEntry): SafetyState {
   return { ...state, inForce: entry.step === 'adopt' ? next : inForce, next: null };
 }
 
-/** The version of the protocol that all members must speak for this change; 0: any. */
+/** The protocol version that all members need for this change; 0: any. */
 export function versionFor(from: Safety, to: Safety): number {
   return from.durability === to.durability ? 0 : durabilityVersion;
 }
 
-/** Whether the log was read further by whoever says `one` than by whoever says `other`. */
+/** Whether `one` reflects a later log position than `other`. */
 export function isNewer(one: SafetyState, other: SafetyState): boolean {
   return one.count === other.count ? one.next === null && other.next !== null : one.count > other.count;
 }
 
-/** What a primary leads by. */
+/** The heartbeat interval and lease that a primary uses: the shorter of both settings. */
 export function ledBy({ inForce, next }: SafetyState): Pick<Timing, 'heartbeatMs' | 'leaseMs'> {
   const other = next ?? inForce;
   return {
@@ -82,7 +85,7 @@ export function ledBy({ inForce, next }: SafetyState): Pick<Timing, 'heartbeatMs
   };
 }
 
-/** What a member waits for before it votes or stands. */
+/** The timeouts that a member observes before it votes or campaigns: the longer of both settings. */
 export function waitedFor({
   inForce,
   next,
@@ -105,8 +108,9 @@ export function forces({ inForce, next }: SafetyState): boolean {
 }
 
 /**
- * What a replica starts with. `remembered`: what it had when it stopped. `configured`: what its configuration has, which may have
- * been changed while no replica ran. A change that was under way goes on: others may have taken it over.
+ * The state at startup. `remembered`: the state at the last stop. `configured`: the configuration, which may
+ * have been edited while no replica ran. A pending change continues, because other members may have adopted
+ * it.
  */
 export function safetyAtStart(configured: Safety, remembered: SafetyState | null): SafetyState {
   if (remembered !== null && remembered.next !== null) return remembered;
@@ -118,7 +122,7 @@ export function sameSafety(one: Safety, other: Safety): boolean {
   return one.durability === other.durability && timingKeys.every((key) => one[key] === other[key]);
 }
 
-/** Of a whole configuration, these settings alone. */
+/** Extracts the safety settings from a configuration. */
 export function safetyOf({
   timing,
   durability,
@@ -133,7 +137,7 @@ export function safetyOf({
 const steps = ['announce', 'adopt', 'keep'] as const;
 const durabilities = ['disk', 'memory'] as const satisfies readonly Durability[];
 
-/** As plain numbers, for the log. What changes no durability is read by every version of the protocol. */
+/** Plain numbers, for the log. Every protocol version can decode an entry that keeps the durability. */
 export function encodeSafetyEntry(entry: SafetyEntry): number[] {
   const head = [steps.indexOf(entry.step), entry.count];
   if (entry.step !== 'announce') return head;
@@ -142,7 +146,7 @@ export function encodeSafetyEntry(entry: SafetyEntry): number[] {
   return [...head, ...numbersOf(from), ...numbersOf(to), ...kinds];
 }
 
-/** null: it is none. `durability`: what is in force here, for an entry that says nothing of it. */
+/** null: not a safety entry. `durability`: the local setting, for an entry that omits it. */
 export function decodeSafetyEntry(value: unknown, durability: Durability): SafetyEntry | null {
   if (!areCounts(value)) return null;
   const [code = -1, count = 0, ...rest] = value;
@@ -160,13 +164,13 @@ export function decodeSafetyEntry(value: unknown, durability: Durability): Safet
   };
 }
 
-/** As plain numbers, for mail and memory. As long as every version may go on with the log, every version reads it. */
+/** Plain numbers, for messages and storage. While `version` is 0, every protocol version can decode them. */
 export function encodeSafetyState({ count, inForce, next, version }: SafetyState): number[] {
   const times = [...numbersOf(inForce), ...(next === null ? [] : numbersOf(next))];
   return [count, ...times, ...(version === 0 ? [] : [version, codeOf(inForce), codeOf(next ?? inForce)])];
 }
 
-/** null: it is none. `durability`: what is in force here, for a state that says nothing of it. */
+/** null: malformed. `durability`: the local setting, for a state that omits it. */
 export function decodeSafetyState(value: unknown, durability: Durability): SafetyState | null {
   if (!areCounts(value)) return null;
   const [count = 0, ...rest] = value;

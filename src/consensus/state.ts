@@ -1,12 +1,14 @@
 /**
- * The mutable state of the core, and the few steps that every rule shares: sending, persisting, changing role,
- * asking the data plane for a promise.
+ * The mutable state of the core, and the steps that all rules share: send, persist, change role, and request
+ * a promise from the data plane.
  *
- * Three things here carry the safety:
- *  - `hard` changes only in `adoptView`, which appends `persist` before anything that depends on it;
- *  - at most one promise is under way (`promising`), and what it was for is decided in `promised`, with the tail
- *    and the heartbeat time that the data plane gives there;
- *  - `tail` is this replica's log, exactly, while nothing can change it: from `promised` until `follow` or `lead`.
+ * Safety rests on three invariants:
+ *  - the view and the vote change only in `adoptView`, which appends `persist` before any effect that depends
+ *    on them;
+ *  - at most one promise is pending (`promising`), and its purpose is decided on `promised`, with the log
+ *    tail and the heartbeat time that the data plane reports there;
+ *  - `tail` is non-null only while the log cannot change, from `promised` until `follow` or `leading`, so it
+ *    is exact.
  */
 import { assert } from '../lib/assert.js';
 import { noBase } from '../wire/view-table.js';
@@ -17,39 +19,52 @@ import type { CoreOptions, Effect, HardState, Message, Milliseconds, NodeId, Rol
 
 export type MessageOf<Type extends Message['type']> = Extract<Message, { type: Type }>;
 
-/** Why a promise was asked for. */
+/** What a promise was requested for. */
 export type Duty =
   | { readonly kind: 'stand'; readonly handover: boolean }
   | { readonly kind: 'vote'; readonly from: NodeId; readonly request: MessageOf<'vote'> }
   | { readonly kind: 'join'; readonly from: NodeId };
 
 export interface Peer {
-  /** doubted: connected, and something hints that it has ended. Mail to it still goes out, nobody counts on an answer. */
+  /**
+   * `doubted`: connected, but suspected to have failed. Messages are still sent to it, but no reply is
+   * awaited.
+   */
   link: 'unknown' | 'up' | 'doubted' | 'down';
-  /** It may count votes by an older membership than this replica has. */
+  /** It may count votes by an older membership than this replica's. */
   outdated: boolean;
-  /** When it was last refused a pre-vote because its log is older than this one. */
+  /** When this replica last refused it a pre-vote for having an older log. */
   olderLogAt: Milliseconds;
   fsyncMs: Milliseconds;
   guestWhole: boolean;
-  /** It has not told of its guest yet, over this connection. */
+  /** It is not eligible to lead, but may have a guest that restarting its log would stop. */
   guestUntold: boolean;
-  /** At the primary. unknown: asks for its log; known: log known, not fed yet; fed: `follow` repeated until it answers; apart: cannot be fed. */
+  /**
+   * Its replication state, on the primary:
+   * - unknown: its log tail is being requested;
+   * - known: the tail has arrived, and replication has not started;
+   * - fed: replication has started, and `follow` is repeated until it replies;
+   * - following: it has replied;
+   * - apart: it cannot be replicated to.
+   */
   stage: 'unknown' | 'known' | 'fed' | 'following' | 'apart';
   tail: LogTail | null;
   agreeOp: Op;
-  /** Fed over this connection, and cannot be again. */
+  /** Replication has failed on this connection, and cannot resume on it. */
   feedLost: boolean;
-  /** What it needs could not be read here: it begins behind that. Outlives the connection. */
+  /**
+   * The entries that it needs are unreadable here, so its log restarts at the commit op. Outlives the
+   * connection.
+   */
   unreadable: boolean;
-  /** Its log is to begin anew behind this; null: it goes on from `agreeOp`. */
+  /** Its log must restart after this entry; null: it continues from `agreeOp`. */
   base: LogBase | null;
   caughtUpOp: Op;
   ackedOp: Op;
   retryAt: Milliseconds;
 }
 
-/** Asking for pre-votes. Nothing is promised yet. */
+/** A pre-vote round. Nothing is promised yet. */
 export interface Asking {
   view: View;
   startedAt: Milliseconds;
@@ -58,7 +73,7 @@ export interface Asking {
   readonly granted: Set<NodeId>;
 }
 
-/** Standing in a view that has been promised. lease-wait: may not vote for itself yet. */
+/** A campaign in a promised view. lease-wait: the lease rule still forbids voting for itself. */
 export interface Candidacy {
   readonly view: View;
   readonly handover: boolean;
@@ -69,21 +84,21 @@ export interface Candidacy {
   readonly refused: Set<NodeId>;
 }
 
-/** The stream this replica takes entries from. */
+/** The replication stream that this backup receives. */
 export interface Following {
   readonly primary: NodeId;
   readonly agreeOp: Op;
   readonly caughtUpOp: Op;
-  /** The data plane has cut the log and takes entries. */
+  /** The data plane has truncated the log and accepts entries. */
   done: boolean;
-  /** The connection was made anew since: the stream is gone and must be agreed on again. */
+  /** The connection was lost or replaced, so the stream must be negotiated again. */
   broken: boolean;
 }
 
 export interface Transfer {
   readonly view: View;
   readonly to: NodeId;
-  /** Not asked for by anybody: a replica without a guest hands over. */
+  /** Started by a primary without an eligible guest, not by a request. */
   readonly automatic: boolean;
   phase: 'holding' | 'catching-up' | 'surrendering' | 'handed';
   lastOp: Op;
@@ -92,79 +107,88 @@ export interface Transfer {
 }
 
 export class State {
-  /** Its times and its members can change. */
+  /** Its timeouts and its members change at run time. */
   options: CoreOptions;
   /** The other voters and learners. `peers` also keeps former ones, which stay down. */
   peerIds: readonly NodeId[] = [];
   readonly peers = new Map<NodeId, Peer>();
-  /** Until then it may be bound by what it acknowledged before it was started anew. */
+  /** No vote before this time: a heartbeat acknowledged before the restart may still back a lease. */
   readonly votesFrom: Milliseconds;
   now: Milliseconds;
   lastTickAt: Milliseconds;
-  /** Where the effects of the step under way go. */
+  /** Collects the effects of the current step. */
   out: Effect[] = [];
 
   hard: HardState;
   role: Role = 'backup';
   primary: NodeId | null = null;
-  /** The greatest view that any member has said to be in. A candidate stands above it. */
+  /** The highest view that any member has reported. A candidate campaigns above it. */
   seenView: View;
 
   promising: { readonly view: View; readonly duty: Duty } | null = null;
-  /** One mail that came while a promise was under way. */
+  /** The last message that was deferred by the pending promise. */
   kept: { readonly from: NodeId; readonly message: Message } | null = null;
   tail: LogTail | null = null;
-  /** Last heartbeat acknowledged to a primary of a view lower than `hard.view`, as the last `promised` said. */
+  /** When a heartbeat of a view below `hard.view` was last acknowledged, as of the last `promised`. */
   lowerAckedAt: Milliseconds | null = null;
-  /** Last heartbeat acknowledged to anybody, as far as this core has been told. */
+  /** When a heartbeat of any view was last acknowledged, as far as the data plane has reported. */
   heardAt: Milliseconds | null = null;
-  /** A connection to or from the primary is moving to another path. Until then nobody stands or resigns for its silence. */
+  /**
+   * A connection to or from the primary is changing its path. Until then, silence causes no election and no
+   * resignation.
+   */
   reroutingUntil: Milliseconds = -Infinity;
 
-  /** End of the log as last told: exact at rest, at most a tick old in motion. Pre-votes go by it; votes do not. */
+  /**
+   * The end of the log as last reported: exact at rest, else at most a tick old. Pre-votes use it; votes use
+   * `tail`.
+   */
   lastStamp: Viewstamp;
-  /** Entries from `fromOp` on are of `view`. */
+  /** Entries from `fromOp` on belong to `view`. */
   stampBase: { readonly view: View; readonly fromOp: Op } | null = null;
   lastOp: Op;
   durableOp: Op;
   commitOp: Op;
-  /** What this replica's log stands behind, as last told. */
+  /** The base of the local log, as last reported. */
   base: LogBase = noBase;
-  /** The last entry known to be committed; view 0: not at hand. */
+  /** The last entry known to be committed; view 0: unavailable. */
   committed: LogBase = noBase;
 
   following: Following | null = null;
-  /** When to tell the primary again that this replica waits for `follow`. */
+  /** When to remind the primary that this replica waits for `follow`. */
   joinRetryAt: Milliseconds = 0;
   readonly election = new Timeout('election');
-  /** When that was last put off because this process had stood still. */
+  /** When the election timeout was last extended for a stall of this process. */
   excusedAt: Milliseconds = -Infinity;
-  /** The primary that this replica last gave up; it does not count among those who could stand. */
+  /** The last primary that this replica suspected. It is not counted as a possible candidate. */
   suspect: NodeId | null = null;
-  /** When something hinted that the primary has ended. For a lease from then on, its silence is noticed as soon as the lease rule allows. */
+  /**
+   * When the primary became suspected. For one lease from then, an election starts as early as the lease rule
+   * allows.
+   */
   hintedAt: Milliseconds | null = null;
   asking: Asking | null = null;
   candidacy: Candidacy | null = null;
-  /** One that has timed out. Late votes still elect it, until anything else is promised. */
+  /** A candidacy that has timed out. Late votes still elect it, until the next promise. */
   expired: Candidacy | null = null;
-  /** When this replica's last vote left. */
+  /** When this replica's last vote was sent. */
   votedAt: Milliseconds = -Infinity;
   guestWhole = false;
   guestDoubtful = false;
-  /** A TimeoutNow that came before this replica's log was known to reach it. */
+  /** A TimeoutNow that waits for the local log to be durable up to `last`. */
   timeoutNow: { readonly from: NodeId; readonly view: View; readonly last: Viewstamp } | null = null;
 
-  /** The primary's log at its view-start; null: the data plane has not begun to lead. */
+  /** The primary's log at its view-start; null: the data plane does not lead yet. */
   ownTail: LogTail | null = null;
   startOp: Op = 0;
-  /** The lease may be absent until electionTimeout after this: just elected, or taken up again. */
+  /** When this primary was elected or reclaimed its lease. The quorum check assumes a lease from then. */
   leaseGraceFrom: Milliseconds = 0;
   leaseEndsAt: Milliseconds | null = null;
-  /** Counts the views in a row in which this replica led without a lease. */
+  /** Counts the consecutive views in which this replica has lost its quorum. */
   readonly quorumCheck = new Timeout('quorum check');
   transfer: Transfer | null = null;
   inputHeld = false;
-  /** Answers of the data plane that are still to come; only the last one counts. */
+  /** Outstanding completions from the data plane. Only the last one belongs to the current transfer. */
   inputHeldAnswersDue = 0;
   surrenderedAnswersDue = 0;
   readonly handOver = new Timeout('hand-over');
@@ -204,27 +228,27 @@ export class State {
     return this.options.witnesses.includes(node);
   }
 
-  /** The view below which this replica answers nobody any more: promised, even if not on disk yet. */
+  /** The highest promised view, even if not persisted yet. Nothing below it is accepted. */
   fencedView(): View {
     return this.promising === null ? this.hard.view : this.promising.view;
   }
 
-  /** A lease and the drift margin: how long an acknowledged heartbeat binds. */
+  /** How long an acknowledged heartbeat forbids voting: the lease plus the drift margin. */
   stickyMs(): Milliseconds {
     return this.options.leaseMs + this.options.driftMarginMs;
   }
 
-  /** A replica that has restarted has forgotten what it acknowledged. */
+  /** A restarted replica has forgotten which heartbeats it acknowledged, so it waits out one lease. */
   isStarting(): boolean {
     return this.now < this.votesFrom;
   }
 
-  /** Stickiness: it heard a primary whose lease may still run. */
+  /** Stickiness: this replica has acknowledged a heartbeat whose lease may still be valid. */
   hearsPrimary(): boolean {
     return this.heardAt !== null && this.now < this.heardAt + this.stickyMs();
   }
 
-  /** It is the primary and may be releasing output. */
+  /** This replica is the primary and may be releasing output. */
   ownLeaseMayRun(): boolean {
     if (this.role !== 'primary') return false;
     const phase = this.transfer?.phase;
@@ -234,7 +258,7 @@ export class State {
   }
 }
 
-/** A promise waits for two batches of the log at most, and a vote has two slots. */
+/** A promise waits for at most two batches of the log, and a vote is written to two slots. */
 const fsyncsPerVote = 4;
 
 /** How long storage may delay a vote of this peer. */
@@ -279,7 +303,7 @@ function newPeer(): Peer {
   };
 }
 
-/** Forgets what was known of the peer's log: it may have another one on its next connection, or in the next view. */
+/** Forgets the peer's log, which may differ on its next connection or in the next view. */
 export function resetReplication(peer: Peer): void {
   peer.stage = 'unknown';
   peer.tail = null;
@@ -304,7 +328,7 @@ export function refuseStaleView(s: State, to: NodeId): void {
   send(s, to, { type: 'stale-view', currentView: s.hard.view });
 }
 
-/** Enters `view`, on disk before anything that is appended after this. One vote per view, and views only grow. */
+/** Enters `view` and persists it before any later effect. Invariants: one vote per view, and views only grow. */
 export function adoptView(s: State, view: View, votedFor: NodeId | null): void {
   assert(view >= s.hard.view, `view ${view} after view ${s.hard.view}`);
   if (view === s.hard.view) {
@@ -316,7 +340,7 @@ export function adoptView(s: State, view: View, votedFor: NodeId | null): void {
   s.out.push({ type: 'persist', state: s.hard });
 }
 
-/** Sets role and known primary and tells the engine if anything changed. */
+/** Sets the role and the known primary, and notifies the engine of a change. */
 export function setRole(s: State, role: Role, primary: NodeId | null, reason: string): void {
   assert(role !== 'primary' || primary === s.options.self, 'a primary knows itself');
   if (s.role === role && s.primary === primary) return;
@@ -325,13 +349,13 @@ export function setRole(s: State, role: Role, primary: NodeId | null, reason: st
   s.out.push({ type: 'role', role, view: s.hard.view, primary, reason });
 }
 
-/** A fresh election timeout from `from` on, `factor` times as long. */
+/** Arms a random election timeout, counted from `from` and scaled by `factor`. */
 export function armElection(s: State, from: Milliseconds, factor = 1): void {
   const { electionTimeoutMinMs: low, electionTimeoutMaxMs: high, random } = s.options;
   s.election.armAt(Math.max(from + factor * randomBetween(random, low, high), s.votesFrom));
 }
 
-/** Gives up whatever candidacy is under way; the view that was entered for it stays entered. */
+/** Aborts any pre-vote round or candidacy. The view does not go back. */
 export function dropCandidacy(s: State): void {
   s.asking = null;
   s.candidacy = null;
@@ -340,7 +364,7 @@ export function dropCandidacy(s: State): void {
 
 /**
  * Rule "fence first": asks the data plane to accept and acknowledge nothing below `view`. A primary resigns
- * with it. Everything else waits for `promised`.
+ * first. The duty waits for `promised`.
  */
 export function requestPromise(s: State, view: View, duty: Duty, reason: string): void {
   assert(s.promising === null, 'two promises under way');
@@ -361,7 +385,7 @@ export function requestPromise(s: State, view: View, duty: Duty, reason: string)
   s.out.push({ type: 'promise', view });
 }
 
-/** No longer primary. Whoever waits for a transfer is told, unless the target may still take over. */
+/** Steps down. A transfer in progress fails, unless TimeoutNow was sent and the target may still win. */
 export function resign(s: State, reason: string): void {
   assert(s.role === 'primary', 'only a primary resigns');
   s.out.push({ type: 'resign', view: s.hard.view, reason });
@@ -383,7 +407,7 @@ export function resign(s: State, reason: string): void {
   armElection(s, s.now);
 }
 
-/** The one exit of a transfer's record: the result goes out and nothing of it stays behind. */
+/** Reports the result of a transfer and clears it. Every transfer ends here. */
 export function finishTransfer(s: State, ok: boolean, reason: string): void {
   const transfer = s.transfer;
   assert(transfer !== null, 'no transfer to finish');

@@ -1,6 +1,6 @@
 /**
- * Time in the core: a tick brings `now`, and a timeout is a named object with a deadline and the number of
- * attempts that have failed so far, from which its back-off follows.
+ * Time in the core. A tick supplies `now`. A timeout is a named object with a deadline and a count of failed
+ * attempts, which determines its back-off.
  */
 import { assert } from '../lib/assert.js';
 import type { Milliseconds } from './types.js';
@@ -10,7 +10,7 @@ const maxBackOffFactor = 4;
 
 export class Timeout {
   readonly name: string;
-  /** When it is due; null: not armed. */
+  /** When it expires; null: not armed. */
   deadline: Milliseconds | null = null;
   /** Failed attempts since the last success. */
   attempts = 0;
@@ -41,7 +41,7 @@ export class Timeout {
     this.attempts = 0;
   }
 
-  /** 1, 2, 4, then 4 for ever: a wait grows, but a healed network is not kept waiting for long. */
+  /** 1, 2, then always 4: the cap keeps the delay short once the network has recovered. */
   backOffFactor(): number {
     return Math.min(2 ** this.attempts, maxBackOffFactor);
   }
@@ -55,7 +55,7 @@ export function randomBetween(random: () => number, low: Milliseconds, high: Mil
   return low + draw * (high - low);
 }
 
-/** `base` half to one and a half times: two replicas that repeat do not stay in step. */
+/** Uniform between 0.5 and 1.5 times `base`, so that the retries of two replicas do not synchronise. */
 export function jittered(random: () => number, base: Milliseconds): Milliseconds {
   return randomBetween(random, base * 0.5, base * 1.5);
 }

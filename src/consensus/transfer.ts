@@ -1,14 +1,14 @@
 /**
- * Leadership transfer: hold input, let the target acknowledge everything, give the lease up, say TimeoutNow.
+ * Leadership transfer: hold input, wait until the target has acknowledged the entire log, relinquish the
+ * lease, and send TimeoutNow.
  *
- * Until TimeoutNow is sent nobody else knows, so an abandoned transfer takes the lease up again and goes on.
+ * Before TimeoutNow is sent, no other member knows of the transfer, so aborting it simply reclaims the lease.
  *
- * Once it may have left, that is not safe any more. The target may read it late and be elected by voters that skip
- * the lease rule because they are told that the lease of this view was given up; they may have acknowledged a new
- * heartbeat of this primary just before, so its reclaimed lease and the target's new one would run at the
- * same time. So the lease of this view stays given up for good: an abandoned transfer then goes on serving by standing in
- * the next view itself, with `handover`, against the target's claim to the same view. One vote per view decides
- * between the two.
+ * Afterwards that is unsafe. The target may receive the message late and be elected by voters that waive the
+ * lease rule, although they have just acknowledged a new heartbeat of this primary. The reclaimed lease and
+ * the target's lease would then overlap. So this view's lease stays relinquished. To abort, the primary
+ * itself campaigns in the next view, with `handover`. The target may campaign in the same view, and at most
+ * one of them wins.
  */
 import { assert } from '../lib/assert.js';
 import { finishTransfer, requestPromise, send, voteStorageMs } from './state.js';
@@ -28,7 +28,7 @@ function targetRefusal(s: State, node: NodeId, needsGuest: boolean): string | nu
   return null;
 }
 
-/** The follower that has acknowledged most among those with a whole guest, else (if allowed) among all. */
+/** The caught-up follower with the highest acknowledged op. Those with an eligible guest come first. */
 function bestTarget(s: State, needsGuest: boolean): NodeId | null {
   let best: NodeId | null = null;
   for (const [node, peer] of s.peers) {
@@ -55,8 +55,8 @@ export function onTransfer(s: State, event: Extract<Event, { type: 'transfer' }>
 }
 
 /**
- * A primary without a guest hands over as soon as a follower has one. A witness never stays while any member that
- * can run the VM follows it. If nobody has a guest, the primary stays, and the engine boots the guests.
+ * A primary without an eligible guest hands over as soon as a follower has one. A witness hands over to any
+ * follower that can run the VM. If no member has a guest, the primary stays, and the engine boots the guests.
  */
 export function considerHandOver(s: State): void {
   if (s.role !== 'primary' || s.ownTail === null || s.transfer !== null) return;
@@ -88,14 +88,17 @@ export function onInputHeld(s: State, event: Extract<Event, { type: 'input-held'
   assert(s.inputHeldAnswersDue > 0, 'input-held without hold-input');
   s.inputHeldAnswersDue--;
   const transfer = s.transfer;
-  // An answer to an abandoned attempt says nothing about this one.
+  // The completion of an aborted attempt does not apply to this one.
   if (transfer === null || transfer.phase !== 'holding' || s.inputHeldAnswersDue > 0) return;
   transfer.phase = 'catching-up';
   transfer.lastOp = event.lastOp;
   surrenderIfCaughtUp(s);
 }
 
-/** Rule "acknowledged, not sent": the target's log must be this log. An entry appended meanwhile counts too. */
+/**
+ * Rule "acknowledged, not sent": the target must have acknowledged the entire log, including entries appended
+ * meanwhile.
+ */
 export function surrenderIfCaughtUp(s: State): void {
   const transfer = s.transfer;
   if (transfer === null || transfer.phase !== 'catching-up') return;
@@ -114,7 +117,8 @@ export function onSurrendered(s: State, event: Extract<Event, { type: 'surrender
   const transfer = s.transfer;
   if (transfer === null || transfer.phase !== 'surrendering' || s.surrenderedAnswersDue > 0) return;
   transfer.phase = 'handed';
-  // Nobody serves now. The target has this long; then, before the other backups lose patience, this replica stands itself.
+  // No member serves now. If the target has not won by this deadline, this replica campaigns before the other
+  // backups time out.
   const waitMs =
     (s.options.electionTimeoutMinMs / 2) * s.handOver.backOffFactor() + voteStorageMs(s, transfer.to);
   transfer.deadline = Math.min(transfer.deadline, s.now + waitMs);
@@ -154,7 +158,7 @@ export function targetLost(s: State, node: NodeId, reason: string): void {
   if (s.transfer !== null && s.transfer.to === node) abandonTransfer(s, reason);
 }
 
-/** Every exit without success that leaves this replica in charge. See the head of this file. */
+/** Aborts the transfer. The head of this file explains why the phase matters. */
 export function abandonTransfer(s: State, reason: string): void {
   const transfer = s.transfer;
   assert(transfer !== null, 'no transfer to abandon');
@@ -173,7 +177,7 @@ export function abandonTransfer(s: State, reason: string): void {
   s.out.push({ type: 'release-input', view: transfer.view });
 }
 
-/** A primary of a later view is known: the transfer has ended one way or the other. */
+/** The primary of a later view is known, which decides the transfer's result. */
 export function settleTransfer(s: State): void {
   const transfer = s.transfer;
   if (transfer === null || s.hard.view <= transfer.view) return;

@@ -1,10 +1,10 @@
 /**
- * The vocabulary of the consensus core: what goes in (events) and what comes out (effects).
+ * The inputs (events) and outputs (effects) of the consensus core.
  *
- * The core is one function, `step(event, out)`. It never waits, never reads a clock, never calls out. The
- * effects of one step are carried out by the engine in the order in which they were appended; an effect is
- * finished before the next one starts (`persist` is on disk before a following `send` leaves). That order is
- * the contract; nothing else is.
+ * The core is one function, `step(event, out)`. It never blocks, reads a clock or calls out. The engine
+ * executes the effects of a step in the order in which they were appended, and completes each before it
+ * starts the next: a `persist` is on disk before a following `send` leaves. The core relies on no other
+ * ordering.
  */
 import type { Message } from '../wire/messages.js';
 import type { LogBase, LogTail, ViewTable } from '../wire/view-table.js';
@@ -22,16 +22,16 @@ export interface CoreOptions {
   readonly self: NodeId;
   /** The voters, self included unless it is a learner. */
   readonly members: readonly NodeId[];
-  /** They follow the log, and neither stand nor count towards a majority. Absent: none. */
+  /** Learners receive the log, but never campaign or count towards a majority. Absent: none. */
   readonly learners?: readonly NodeId[];
   /** Members that never run a guest. */
   readonly witnesses: readonly NodeId[];
   readonly electionTimeoutMinMs: Milliseconds;
   readonly electionTimeoutMaxMs: Milliseconds;
   readonly leaseMs: Milliseconds;
-  /** Added to a lease before another replica trusts that it has ended: clock drift over one lease. */
+  /** The maximum clock drift over one lease. Other replicas wait this much longer for a lease to expire. */
   readonly driftMarginMs: Milliseconds;
-  /** How often an unanswered message is repeated. */
+  /** The retransmission interval of unanswered messages. */
   readonly retryMs: Milliseconds;
   /** Uniform in [0, 1), seeded by the caller. */
   readonly random: () => number;
@@ -40,32 +40,38 @@ export interface CoreOptions {
 export interface HardState {
   readonly view: View;
   readonly votedFor: NodeId | null;
-  /** The log has lost entries that this replica may have acknowledged: it does not vote until it has caught up. */
+  /** The log may have lost acknowledged entries, so this replica does not vote until it has caught up. */
   readonly recovering: boolean;
 }
 
 export type Role = 'backup' | 'candidate' | 'primary';
 
-// ---- messages: what replicas say to each other is part of the wire, see wire/messages.ts
+// ---- messages: defined with their encoding in wire/messages.ts
 
 export type { Message } from '../wire/messages.js';
 
 // ---- events
 
 export type Event =
-  /** Every few milliseconds. `now` never goes back. */
+  /**
+   * Every few milliseconds. `now` is monotonic.
+   * `slept`: the gap since the last tick was a planned sleep, not a stall of this process.
+   */
   /** `slept`: the time since the last tick was planned, and no pause of this process. */
   | { readonly type: 'tick'; readonly now: Milliseconds; readonly slept?: boolean }
   | { readonly type: 'mail'; readonly now: Milliseconds; readonly from: NodeId; readonly message: Message }
-  /** A `persist` has finished. There were no ticks while it took, and the effects behind it are carried out only now. */
+  /**
+   * A `persist` has completed. No tick was delivered meanwhile, and the effects after it are executed only
+   * now.
+   */
   | { readonly type: 'persisted'; readonly now: Milliseconds }
-  /** The data plane answers effect `promise`: it accepts and acknowledges nothing below `view` any more. */
+  /** Completes `promise`: the data plane no longer accepts or acknowledges anything below `view`. */
   | {
       readonly type: 'promised';
       readonly now: Milliseconds;
       readonly view: View;
       readonly tail: LogTail;
-      /** When this replica last acknowledged a heartbeat of a primary of a lower view; null: never since its start. */
+      /** When this replica last acknowledged a heartbeat of a lower view; null: not since it started. */
       readonly heartbeatAckedAt: Milliseconds | null;
     }
   /** The data plane acknowledged a heartbeat of the primary `from` of `view`. Reported at most once a tick. */
@@ -76,11 +82,11 @@ export type Event =
       readonly from: NodeId;
       readonly at: Milliseconds;
     }
-  /** The data plane answers effect `follow`: the log is cut and entries of `view` are being taken. */
+  /** Completes `follow`: the log is truncated, and entries of `view` are accepted. */
   | { readonly type: 'following'; readonly now: Milliseconds; readonly view: View }
-  /** The data plane answers effect `lead`: view-start is appended at `startOp`. */
+  /** Completes `lead`: the view-start entry is appended at `startOp`. */
   | { readonly type: 'leading'; readonly now: Milliseconds; readonly view: View; readonly startOp: Op }
-  /** Where the log stands (at most once a tick). `acked`: durable op of each peer in this replica's view, primary only. */
+  /** The log's positions, at most once a tick. `acked`: on the primary, each peer's durable op in this view. */
   | {
       readonly type: 'progress';
       readonly now: Milliseconds;
@@ -88,24 +94,27 @@ export type Event =
       readonly durableOp: Op;
       readonly commitOp: Op;
       readonly acked: ReadonlyMap<NodeId, Op>;
-      /** The entry before the first that can still be read; committed, and op 0 if all can. */
+      /** The committed entry that precedes the first readable one; op 0: the entire log is readable. */
       readonly base: LogBase;
-      /** The entry at `commitOp`; view 0: it is not at hand. */
+      /** The entry at `commitOp`; view 0: unavailable. */
       readonly committed: LogBase;
-      /** When the current lease ends (primary), else null. */
+      /** When the primary's lease expires; null without a lease. */
       readonly leaseEndsAt: Milliseconds | null;
     }
-  /** A connection to the peer is up (a new incarnation each time) or gone. A peer that goes down is suspected at once. */
+  /**
+   * A connection to the peer is established (always a new incarnation) or lost. A lost peer is suspected at
+   * once.
+   */
   | { readonly type: 'peer-up'; readonly now: Milliseconds; readonly node: NodeId }
   | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly node: NodeId }
-  /** The peer lives, and its connection is moving to another path. That may take `waitMs`. */
+  /** The peer is alive, and its connection is failing over to another path. That may take `waitMs`. */
   | {
       readonly type: 'peer-rerouting';
       readonly now: Milliseconds;
       readonly node: NodeId;
       readonly waitMs: Milliseconds;
     }
-  /** Something hints that the peer has ended, and its connection has not; or it has shown since that it lives. */
+  /** The peer is suspected to have failed although its connection is open, or that suspicion is cleared. */
   | {
       readonly type: 'peer-doubt';
       readonly now: Milliseconds;
@@ -113,8 +122,8 @@ export type Event =
       readonly doubted: boolean;
     }
   /**
-   * The data plane of this primary cannot give the peer the entries that it needs: they were released, or they cannot be read.
-   * Over this connection the peer cannot be fed again.
+   * This primary cannot send the peer the entries that it needs: they were released, or are unreadable.
+   * Replication to the peer cannot resume on this connection.
    */
   | {
       readonly type: 'feed-lost';
@@ -123,25 +132,31 @@ export type Event =
       readonly node: NodeId;
       readonly released: boolean;
     }
-  /** This replica's guest is a whole copy (or no longer). Members without one stand last and hand over when they win. */
+  /**
+   * `whole`: this replica's guest is eligible to lead. A member without such a guest campaigns last, and
+   * hands over if it wins.
+   */
   | { readonly type: 'guest'; readonly now: Milliseconds; readonly whole: boolean }
-  /** This replica's guest has said something else than clients were told (or is healed): others had better lead. */
+  /** `doubtful`: this replica's guest has a condition that makes other members better candidates. */
   | { readonly type: 'doubt'; readonly now: Milliseconds; readonly doubtful: boolean }
-  /** Peers' guests, as their status mail says. null: they may have one that is better than none; out of reach is not gone. */
+  /**
+   * `whole`: the peer is eligible to lead. null: it is not now, but it may have a guest that must be kept,
+   * for example while it is unreachable.
+   */
   | {
       readonly type: 'peer-guest';
       readonly now: Milliseconds;
       readonly node: NodeId;
       readonly whole: boolean | null;
     }
-  /** How long an fsync takes on a peer; 0: too short to matter, or the peer is silent. */
+  /** The peer's fsync latency; 0: negligible, or the peer is silent. */
   | {
       readonly type: 'peer-fsync';
       readonly now: Milliseconds;
       readonly node: NodeId;
       readonly fsyncMs: Milliseconds;
     }
-  /** The times to wait for have changed (timing.ts). */
+  /** The lease and election timeouts have changed (safety.ts, adaptive-lease.ts). */
   | {
       readonly type: 'timing';
       readonly now: Milliseconds;
@@ -151,8 +166,8 @@ export type Event =
       >;
     }
   /**
-   * Another membership is stored (membership.ts), and all peers count as outdated. `view` is known to exist. `recovered`: an
-   * operator has made this replica the only member.
+   * A new membership is stored (membership.ts), so all peers count as outdated. `view` is known to exist.
+   * `recovered`: an operator has made this replica the only member.
    */
   | {
       readonly type: 'members';
@@ -161,35 +176,42 @@ export type Event =
       readonly view: View;
       readonly recovered: boolean;
     }
-  /** Whether the peer may have an older membership than this replica. Then it gets no vote. */
+  /** Whether the peer may have an older membership than this replica. An outdated peer gets no vote. */
   | {
       readonly type: 'peer-membership';
       readonly now: Milliseconds;
       readonly node: NodeId;
       readonly outdated: boolean;
     }
-  /** The operator asks for a leadership transfer; null: to the best target. */
+  /** The operator requests a leadership transfer; null: to the best target. */
   | { readonly type: 'transfer'; readonly now: Milliseconds; readonly to: NodeId | null }
-  /** No client input waits for this cluster's lease or log: the data plane has stopped taking frames (answer to `hold-input`). */
+  /** Completes `hold-input`: the data plane has stopped appending client frames. */
   | { readonly type: 'input-held'; readonly now: Milliseconds; readonly view: View; readonly lastOp: Op }
-  /** The lease is given up and the gate closed (answer to `surrender`). */
+  /** Completes `surrender`: the lease is relinquished and the gate is closed. */
   | { readonly type: 'surrendered'; readonly now: Milliseconds; readonly view: View };
 
 // ---- effects
 
 export type Effect =
-  /** Data plane: accept and acknowledge nothing below `view`; stop leading. Answered by `promised`. Must come before any vote for `view`. */
+  /**
+   * Data plane: stop leading, and accept and acknowledge nothing below `view`. Must precede any vote in
+   * `view`. Completed by `promised`.
+   */
   | { readonly type: 'promise'; readonly view: View }
-  /** Force to disk before the next effect. */
+  /** Write and fsync before the next effect. */
   | { readonly type: 'persist'; readonly state: HardState }
   | { readonly type: 'send'; readonly to: NodeId; readonly message: Message }
-  /** Data plane: become primary of `view`, append view-start. Answered by `leading`. */
+  /** Data plane: become primary of `view` and append view-start. Completed by `leading`. */
   | { readonly type: 'lead'; readonly view: View }
-  /** Data plane: write entries after `agreeOp` to the peer, stream `view`. Comes before the `follow` message to it. */
+  /**
+   * Data plane: replicate the entries after `agreeOp` to the peer, in `view`. Must precede the `follow`
+   * message to it.
+   */
   | { readonly type: 'feed'; readonly peer: NodeId; readonly view: View; readonly agreeOp: Op }
   /**
-   * Data plane: cut the log behind `agreeOp` (never below what is committed here) and take entries of `view` from `primary`. With a
-   * base, which is at `agreeOp`: end the guest, forget the log and begin it anew behind the base. Answered by `following`.
+   * Data plane: truncate the log after `agreeOp` (never below the local commit op) and accept entries of
+   * `view` from `primary`. With a `base`, which is at `agreeOp`: stop the guest, discard the log and restart
+   * it after the base. Completed by `following`.
    */
   | {
       readonly type: 'follow';
@@ -198,13 +220,16 @@ export type Effect =
       readonly agreeOp: Op;
       readonly base: LogBase | null;
     }
-  /** Data plane: no longer primary of `view`; gate closed, nothing proposed. */
+  /** Data plane: stop leading `view`, close the gate and propose nothing more. */
   | { readonly type: 'resign'; readonly view: View; readonly reason: string }
-  /** Leadership transfer: stop taking frames (answered by `input-held`), take them again, give the lease up (answered by `surrendered`). */
+  /**
+   * Leadership transfer: stop appending frames (completed by `input-held`), resume, and relinquish the lease
+   * (completed by `surrendered`).
+   */
   | { readonly type: 'hold-input'; readonly view: View }
   | { readonly type: 'release-input'; readonly view: View }
   | { readonly type: 'surrender'; readonly view: View }
-  /** Take the lease up again after an abandoned transfer. */
+  /** Reacquire the lease after an aborted transfer. */
   | { readonly type: 'reclaim'; readonly view: View }
   | {
       readonly type: 'transfer-result';
@@ -212,7 +237,7 @@ export type Effect =
       readonly to: NodeId | null;
       readonly reason: string;
     }
-  /** The role or the known primary has changed (for the engine, status and the log). */
+  /** The role or the known primary has changed. For the engine, status and logging. */
   | {
       readonly type: 'role';
       readonly role: Role;
@@ -220,7 +245,7 @@ export type Effect =
       readonly primary: NodeId | null;
       readonly reason: string;
     }
-  /** Something an operator may want to read; decides nothing. */
+  /** A diagnostic for the operator. Nothing depends on it. */
   | { readonly type: 'trace'; readonly text: string };
 
 export type { LogBase, LogTail, ViewTable };
