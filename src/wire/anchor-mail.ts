@@ -1,4 +1,7 @@
-/** From a primary to its passive backups: the disks at this epoch of the stream are the last generation of `lineage`. */
+/**
+ * Sent by a primary to its passive backups: at this epoch of the stream, the disks are at the last generation
+ * of `lineage`.
+ */
 import { pack, unpack } from 'msgpackr';
 
 import { areCounts, areTriples } from './disk-history.js';

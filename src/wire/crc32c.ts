@@ -1,4 +1,4 @@
-/** CRC32C (Castagnoli), as RFC 3720, appendix B.4 defines it; native/os/crc32c.cc is its twin. */
+/** CRC32C (Castagnoli), as in RFC 3720, appendix B.4. It must match native/os/crc32c.cc. */
 const polynomial = 0x82f63b78;
 
 const table = Uint32Array.from({ length: 256 }, (_, index) => {

@@ -2,17 +2,17 @@
 import { isCount } from './unpacked.js';
 
 export type Branch = readonly [id: number, first: number, last: number];
-/** Neighbouring extents of 1 MiB, numbered through all disks. */
+/** Adjacent extents of 1 MiB, numbered across all disks. */
 export type ExtentRun = readonly [first: number, count: number];
-/** Neighbouring extents of 1 MiB that last changed in one generation. */
+/** Adjacent extents of 1 MiB that last changed in one generation. */
 export type StampRun = readonly [first: number, count: number, generation: number];
 
 export interface DiskHistory {
-  /** Of each disk, in MiB. */
+  /** The size of each disk, in MiB. */
   readonly sizes: readonly number[];
   /** Oldest first; empty: nothing is known. */
   readonly lineage: readonly Branch[];
-  /** Extents that `runs` leaves out have not changed after this generation. */
+  /** Extents that `runs` omits have not changed after this generation. */
   readonly since: number;
   readonly runs: readonly StampRun[];
 }

@@ -1,6 +1,6 @@
 /**
- * What the engines of two replicas tell each other beside consensus: how their guests are. Mail carries one
- * tag byte (consensus or engine) and a msgpackr record.
+ * The guest report, which the engines of two replicas exchange beside consensus, and the tags and protocol
+ * versions of all control messages. A report is one tag byte followed by a msgpack array.
  */
 import { pack } from 'msgpackr';
 
@@ -33,7 +33,7 @@ export const verdictProtocol = 11;
 /** The protocol that added readiness, stretched leases, durable checkpoints and the last sync of the disks. */
 export const readinessProtocol = 12;
 
-/** From this protocol on, a primary tells its verdict to a member that asks. */
+/** From this protocol on, a primary sends its verdict to a member that requests it. */
 export const relayProtocol = 12;
 
 /** From this version, a relayed verdict comes with the guest's usage. */
@@ -51,16 +51,16 @@ export const sparePortProtocol = 14;
 /** From this protocol on, `falcon backup --stream` can send deltas. */
 export const deltaBackupProtocol = 14;
 
-/** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
+/** From this protocol on, page sets are run-length encoded, and a target reports that it is still preparing. */
 export const largeGuestProtocol = 12;
 
 /** The protocol that added adopted guests, departures and the side channel. */
 export const adoptionProtocol = 13;
 
-/** From this protocol on, the target of a resync takes several questions about its disks at once. */
+/** From this protocol on, the target of a resync accepts several disk queries at once. */
 export const diskBatchProtocol = 13;
 
-/** From this protocol on, a replica holds 2 MiB of a connection's input for its guest, not 512 KiB. */
+/** From this protocol on, a replica buffers 2 MiB of a connection's input for its guest, not 512 KiB. */
 export const wideWindowProtocol = 13;
 
 /** From this protocol on, an active backup can be repaired without a session. */
@@ -69,7 +69,10 @@ export const repairProtocol = 14;
 /** From this protocol on, members report their machine, and the cluster record has media and hot-plugs. */
 export const machineProtocol = 14;
 
-/** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
+/**
+ * Faults that a member detects locally, and that keep it from being ready. Their order is part of the
+ * protocol.
+ */
 export const memberFaults = [
   'QEMU_HUNG',
   'LOG_VOLUME_FAILED',
@@ -97,33 +100,33 @@ export const guestPhases = [
 ] as const;
 export type GuestPhase = (typeof guestPhases)[number];
 
-/** What can be true of a running guest. Their order is part of the protocol. */
+/** The conditions of a running guest. Their order is part of the protocol. */
 export const guestConditions = [
-  /** It lacks something that clients were told. Only a checkpoint, or an operator, clears this. */
+  /** Its state lacks something that clients have seen. Only a checkpoint, or an operator, clears this. */
   'stale',
-  /** Its service is silent where another guest's responds. */
+  /** Its service does not respond, while another guest's does. */
   'unresponsive',
-  /** With `immediate` output: it contradicts what clients were told. */
+  /** With `immediate` output: its output contradicts what clients have received. */
   'diverged',
-  /** It is paused for a checkpoint, or has much of the log still to execute. */
+  /** It is paused for a checkpoint, or has a large backlog of entries to execute. */
   'lagging',
   'disk-stalled',
   'host-degraded',
   /** A request has had no response for a while. That is no fault, and no evidence of health either. */
   'owes-response',
-  /** The guard is deciding whether it is faulty: it is the source of no checkpoint. */
+  /** The guard is deciding whether it is faulty. Meanwhile no checkpoint is taken from it. */
   'suspected',
-  /** It may hang: it replaces a guest that responds only when output waits for that. */
+  /** It may be hung, so it replaces a responsive guest only when output is blocked on that. */
   'quiet',
   /** It is being backed up, or is about to stop: other members should carry the protection. */
   'reserved',
   /** It is paused at a checkpoint of the stream, and has to be activated before it executes the log. */
   'passive',
-  /** QEMU has refused to end a pause. Older members ignore this and the following. */
+  /** QEMU has refused to resume it. Older members ignore this and the following conditions. */
   'resume-failed',
   /** Its member leads, and has not opened its gate. */
   'failing-over',
-  /** It has not finished its boot, as `vm.ready` defines that. It serves and is replicated all the same. */
+  /** It has not finished booting, as defined by `vm.ready`. It still serves and is replicated. */
   'starting',
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
@@ -132,17 +135,17 @@ export type GuestCondition = (typeof guestConditions)[number];
 export const resyncTurns = ['none', 'waiting', 'granted'] as const;
 export type ResyncTurn = (typeof resyncTurns)[number];
 
-/** The part of a report that is about the member's host. An older protocol has none of it. */
+/** The part of a report that describes the member's host. Absent before `readinessProtocol`. */
 export interface HostReport {
   /** The worst first. */
   readonly faults: readonly MemberFault[];
-  /** As bits: the members that it receives from; null: it does not say. */
+  /** A bit mask of the members that it receives from; null: not reported. */
   readonly reaches: number | null;
-  /** As bits: the members whose LAN beacons it misses; null: it takes no part in the LAN probe. */
+  /** A bit mask of the members whose LAN beacons it misses; null: it takes no part in the LAN probe. */
   readonly missesBeacons: number | null;
   /** It knows that the VM's LAN carries the probe. */
   readonly lanProven: boolean;
-  /** The factor by which it asks for the lease to be stretched, after a false alarm. */
+  /** The lease stretch that it requests after a false alarm. */
   readonly wantsStretch: number;
   /** The last view that it won because a primary was lost; 0: none. */
   readonly electedView: number;
@@ -150,15 +153,18 @@ export interface HostReport {
   readonly choseActive: boolean;
   /** `none` also for a member that takes no turns. */
   readonly resyncTurn: ResyncTurn;
-  /** How long an fsync takes there; 0: too short to matter, or it does not say. */
+  /** Its fsync latency; 0: negligible, or not reported. */
   readonly fsyncMs: number;
-  /** When it found its newest fault, in whole milliseconds of its own clock; 0: it has none. */
+  /** When it detected its newest fault, in integer milliseconds of its own clock; 0: it has none. */
   readonly faultAt: number;
-  /** The primary's `faultAt`, once it has repeated all its probes after learning of that; null: it does not say. */
+  /**
+   * The primary's `faultAt`, once this member has repeated all its probes since learning of it; null: not
+   * reported.
+   */
   readonly recheckedFor: number | null;
   /** It is about to stop (src/guest/departure.ts). */
   readonly departing: boolean;
-  /** As a primary it keeps input out of the log. */
+  /** As the primary, it lets input bypass the log. */
   readonly bypassesLog: boolean;
   /** A digest of its machine (src/guest/machine.ts); 0: it runs no guest, or does not report that. */
   readonly machine: number;
@@ -187,23 +193,26 @@ export const noHostReport: HostReport = {
 export interface GuestReport extends HostReport {
   readonly phase: GuestPhase;
   readonly conditions: readonly GuestCondition[];
-  /** Op of the vm-boot entry that the guest was started by; 0: no guest. */
+  /** The op of the vm-boot entry that started the guest; 0: no guest. */
   readonly bootOp: number;
-  /** The vm-boot entry since which the cluster takes input; 0: none. */
+  /** The vm-boot entry since which the cluster accepts input; 0: none. */
   readonly admittedBootOp: number;
-  /** The vm-sync entry by which the guest became what it is; 0: it was booted. */
+  /** The vm-sync entry of the last checkpoint that the guest loaded; 0: it was booted. */
   readonly syncOp: number;
-  /** The newest entry that the member had taken when it said this: a guest may come of later ones. */
+  /**
+   * The newest entry that the member had processed at the time of this report. A later entry may still start
+   * a guest.
+   */
   readonly asOf: number;
-  /** The in-sync set as the member knows it, as bits; 0: nothing has left since the VM was booted; -1: it does not know. */
+  /** The member's in-sync set, as a bit mask; 0: no output was released since the VM booted; -1: unknown. */
   readonly inSync: number;
-  /** Frames for the VM that the member's tap has shown. */
+  /** The number of frames for the VM that the member's tap has received. */
   readonly heard: number;
   /** The view that the member follows. */
   readonly view: number;
   /** It does not vote: it is fetching a log that it lost, or is stopping. */
   readonly recovering: boolean;
-  /** As DiskNote has them; a VM without disks has 0, 0, 'empty' and 0. */
+  /** These fields mirror DiskNote. A VM without disks reports zeros and 'empty'. */
   readonly servedView: number;
   readonly count: number;
   /** null: the member's protocol has no such field. */
@@ -238,12 +247,12 @@ export const noGuest: GuestReport = {
 };
 
 const reportBytesMax = 160;
-/** Fields of a report before `verdictProtocol`, whose members refuse any other number. */
+/** The number of fields before `verdictProtocol`. Members of those protocols reject any other length. */
 const baseFields = 17;
 /** Fields that `verdictProtocol` added. Its members ignore what follows them. */
 const verdictFields = 4;
 
-/** `protocol`: the newest that the receiver speaks. */
+/** `protocol`: the newest that the receiver supports. */
 export function encodeGuestReport(report: GuestReport, protocol: number = adoptionProtocol): Uint8Array {
   // An older member must neither rely on an adopted guest nor boot the VM in its place.
   if (report.phase === 'adopted' && protocol < adoptionProtocol)
@@ -299,7 +308,7 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
-  // Earlier releases of the protocol end before these.
+  // Earlier releases of the protocol omit these fields.
   const [turn, fsyncMs, faultAt, recheckedFor, departing, bypassesLog, machine, restarts] = fields.slice(8);
   if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
@@ -373,7 +382,7 @@ function decodeBase(fields: readonly unknown[]): GuestReport | null {
   };
 }
 
-/** Apart from the counters that grow with traffic. */
+/** Whether two reports are equal, apart from the counters that grow with traffic. */
 export function saysTheSame(one: GuestReport, other: GuestReport | undefined): boolean {
   const text = (report: GuestReport): string => JSON.stringify({ ...report, asOf: 0, heard: 0 });
   return other !== undefined && text(one) === text(other);

@@ -1,6 +1,6 @@
 /**
- * The layout of a log entry, as native/log/entry.h has it: a little-endian header of 48 bytes, the payload,
- * zeros up to a multiple of 8. The golden bytes in test/golden/entry.hex pin both.
+ * The layout of a log entry, as in native/log/entry.h: a little-endian header of 48 bytes, the payload, zeros
+ * up to a multiple of 8. The golden bytes in test/golden/entry.hex pin both.
  */
 import { crc32c } from './crc32c.js';
 import type { Op, View } from './viewstamp.js';
@@ -21,7 +21,7 @@ export const entryOffsets = {
   kind: 40,
 } as const;
 
-/** By name, the byte that stands in the header. */
+/** The header's kind byte, by name. */
 export const entryKindCodes = {
   frame: 1,
   'view-start': 2,
@@ -45,14 +45,14 @@ export interface Entry {
   readonly op: Op;
   readonly commitOp: Op;
   readonly kind: EntryKindName;
-  /** Checksum of the entry before; 0 for op 1. */
+  /** The checksum of the previous entry; 0 for op 1. */
   readonly previous: number;
   readonly payload: Uint8Array;
 }
 
 export interface DecodedEntry extends Entry {
   readonly checksum: number;
-  /** Bytes that the entry takes, padding included. */
+  /** The encoded size, including padding. */
   readonly bytes: number;
 }
 
@@ -60,7 +60,7 @@ export function entryBytes(payloadLength: number): number {
   return (entryHeaderBytes + payloadLength + 7) & ~7;
 }
 
-/** The whole entry. Throws RangeError if a field does not fit. */
+/** Throws RangeError if a field is out of range. */
 export function encodeEntry(entry: Entry): Uint8Array {
   const { payload } = entry;
   if (payload.length > maxPayloadBytes) throw new RangeError(`payload of ${payload.length} bytes`);
@@ -78,7 +78,7 @@ export function encodeEntry(entry: Entry): Uint8Array {
   return bytes;
 }
 
-/** The entry at the start of `bytes`; null if there is no whole one. The payload is a view of `bytes`. */
+/** The entry at the start of `bytes`; null if it is truncated or corrupt. The payload is a view of `bytes`. */
 export function decodeEntry(bytes: Uint8Array): DecodedEntry | null {
   if (bytes.length < entryHeaderBytes) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -114,7 +114,7 @@ function unsigned(value: number): bigint {
   return BigInt(value);
 }
 
-/** Null beyond 2^53 - 1: such a number is refused at the boundary. */
+/** null above 2^53 - 1, which a number cannot represent exactly. */
 function safe(value: bigint): number | null {
   return value <= BigInt(Number.MAX_SAFE_INTEGER) ? Number(value) : null;
 }

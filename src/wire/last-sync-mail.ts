@@ -1,4 +1,7 @@
-/** What a primary and a backup say to each other during the last sync of the disks (src/engine/sessions/last-sync.ts). */
+/**
+ * The messages between a primary and a backup during the last sync of the disks
+ * (src/engine/sessions/last-sync.ts).
+ */
 import { pack } from 'msgpackr';
 
 import { areCounts, areTriples } from './disk-history.js';

@@ -1,6 +1,6 @@
 /**
- * The membership as it travels in the log, in mail and in hellos, and as members store it. The rules for changing it are
- * in src/consensus/membership.ts.
+ * The membership, as encoded in the log, in control messages, in hellos and on disk. The rules for changing
+ * it are in src/consensus/membership.ts.
  */
 import { bounds } from '../lib/bounds.js';
 import { areCounts } from './disk-history.js';
@@ -17,7 +17,7 @@ export interface Member {
   /** A learner receives the log. It counts towards no majority, and gets no checkpoint. */
   readonly role: 'voter' | 'learner';
   readonly witness: boolean;
-  /** The rest of its node in falcon.json, for members that have not heard of it. */
+  /** The rest of its node in falcon.json, for members that do not know it yet. */
   readonly host: Readonly<Record<string, unknown>>;
 }
 
@@ -25,7 +25,7 @@ export interface Member {
 export interface MembershipVersion {
   /** How often `falcon recover` has replaced the membership without a majority. */
   readonly recoveries: number;
-  /** Of the primary that proposed it. */
+  /** The view of the primary that proposed it. */
   readonly view: number;
   readonly count: number;
 }
@@ -33,7 +33,10 @@ export interface MembershipVersion {
 export interface Membership extends MembershipVersion {
   /** In the order of their ids. */
   readonly members: readonly Member[];
-  /** The highest incarnation that was removed. New members get a higher one, so no removed host can pass for them. */
+  /**
+   * The highest incarnation that was removed. New members get a higher one, so no removed host can be
+   * mistaken for them.
+   */
   readonly retired: number;
 }
 

@@ -1,8 +1,8 @@
 /**
- * Control mail between replicas as bytes: msgpack, checked strictly on the way in.
+ * The encoding of consensus messages: msgpack, validated strictly on receipt.
  *
- * What comes out of `decodeMessage` is a message that the core may trust in form: known type, exactly the fields of
- * that type, whole numbers from 0 to 2^53 - 1, tables in order. Whether it makes sense is the core's question.
+ * `decodeMessage` guarantees a well-formed message: a known type with exactly its fields, integers from 0 to
+ * 2^53 - 1, and ordered view tables. The core checks whether the message is valid in its current state.
  */
 import { Packr, Unpackr } from 'msgpackr';
 import { assert } from '../lib/assert.js';
@@ -12,15 +12,18 @@ import type { Op, View, Viewstamp } from './viewstamp.js';
 /** Longest message, in bytes. */
 export const maxMessageBytes = 4096;
 
-/** Rows of a view table that a message carries: the newest ones. */
+/** A message carries at most this many rows of a view table, the newest ones. */
 export const maxTableRows = 64;
 
-/** Longest reason, in UTF-16 units; a longer one is cut when it is sent. */
+/** Longest reason, in UTF-16 units; a longer one is truncated when encoded. */
 export const maxReasonLength = 160;
 
-/** Control mail between replicas. Every message is idempotent and may be lost, repeated, late; none outlives its connection. */
+/**
+ * A consensus message. Each is idempotent, and may be lost, duplicated or delayed. None outlives its
+ * connection.
+ */
 export type Message =
-  /** May I stand in `view`? Changes nothing at the receiver. */
+  /** Asks whether the receiver would vote for the sender in `view`. It changes no persistent state. */
   | { readonly type: 'pre-vote'; readonly view: View; readonly last: Viewstamp; readonly hasGuest: boolean }
   | {
       readonly type: 'pre-vote-reply';
@@ -29,7 +32,7 @@ export type Message =
       readonly reason: string;
       readonly currentView: View;
     }
-  /** `handover`: sent on a TimeoutNow of the primary, which has given up its lease; stickiness does not apply. */
+  /** `handover`: the primary has relinquished its lease (TimeoutNow), so stickiness does not apply. */
   | { readonly type: 'vote'; readonly view: View; readonly last: Viewstamp; readonly handover: boolean }
   | {
       readonly type: 'vote-reply';
@@ -43,8 +46,9 @@ export type Message =
   | { readonly type: 'new-view'; readonly view: View }
   | { readonly type: 'view-state'; readonly view: View; readonly tail: LogTail }
   /**
-   * Cut your log behind `agreeOp`, or with a base begin it anew behind that, and take entries from my ring in stream `view`.
-   * `caughtUpOp`: the primary's last op now. The base, at `agreeOp`, is committed.
+   * The receiver must truncate its log after `agreeOp`, or restart it after `base`, and accept the sender's
+   * entries of `view`. `caughtUpOp`: the primary's current last op. The base is at `agreeOp`, and is
+   * committed.
    */
   | {
       readonly type: 'follow';
@@ -54,12 +58,12 @@ export type Message =
       readonly base: LogBase | null;
     }
   | { readonly type: 'following'; readonly view: View }
-  /** The sender has given up its lease in `view`; the receiver's log equals its own up to `last`. */
+  /** The sender has relinquished its lease in `view`; the receiver's log equals its own up to `last`. */
   | { readonly type: 'timeout-now'; readonly view: View; readonly last: Viewstamp }
-  /** The receiver's message carried an old view. */
+  /** The receiver's message or lease belongs to an old view. */
   | { readonly type: 'stale-view'; readonly currentView: View };
 
-/** Bytes that are not a message, and why. */
+/** The result for bytes that are not a valid message. */
 export interface Malformed {
   readonly type: 'malformed';
   readonly reason: string;
@@ -70,7 +74,7 @@ const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true, moreTypes:
 
 class MalformedError extends Error {}
 
-/** Reads the fields of one map; `done` insists that there were no others. */
+/** Reads the fields of one map. `done` rejects any field that was not read. */
 class Fields {
   private readonly map: Readonly<Record<string, unknown>>;
   private taken = 0;
@@ -175,7 +179,10 @@ function packTail(tail: LogTail): object {
   };
 }
 
-/** The bytes of a message, at most maxMessageBytes. View tables are cut to their newest rows, reasons to their beginning. */
+/**
+ * Encodes a message in at most maxMessageBytes. View tables keep their newest rows, and reasons are
+ * truncated.
+ */
 export function encodeMessage(message: Message): Uint8Array {
   const map: Record<string, unknown> = { ...message };
   if ('last' in message) map['last'] = packStamp(message.last);

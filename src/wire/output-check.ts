@@ -1,6 +1,6 @@
 /**
- * Checks of the guests' output as native/vm/flows/checks/output_check.h lays them out: the payload of an `output-check`
- * entry, what the primary's data plane wants to have checked, and what a replica found. Little-endian.
+ * Output checks, laid out as in native/vm/flows/checks/output_check.h: the payload of an `output-check`
+ * entry, the checks that the primary's data plane requests, and a replica's verdicts. Little-endian.
  */
 
 export const checkHeaderBytes = 8;
@@ -10,11 +10,11 @@ export const checkVersion = 1;
 export const maxCheckItems = 128;
 export const maxTailBytes = 512;
 
-/** By number. `late`: another verdict may follow. `skipped`: it cannot be told. */
+/** Indexed by code. `late`: another verdict may follow. `skipped`: the output could not be compared. */
 export const verdictNames = ['agree', 'late', 'diverged', 'skipped'] as const;
 export type Verdict = (typeof verdictNames)[number];
 
-/** Why a replica had lost a flow before it was compared, by number. */
+/** Why a replica lost a flow before it was compared, indexed by code. */
 const causeNames = [
   '',
   'no answer to the SYN',
@@ -68,10 +68,10 @@ export interface VerdictRecord {
   readonly op: number;
   readonly index: number;
   readonly verdict: Verdict;
-  /** Where this guest's output stands, and up to where it had been found equal. */
+  /** This guest's output position, and the position up to which the output has matched. */
   readonly position: number;
   readonly agreed: number;
-  /** Why the flow was lost here before; empty: it was not. */
+  /** Why this replica lost the flow; empty: it did not. */
   readonly cause: string;
   /** Diverged: this replica's hash at the item's position, or at its own if that is less. */
   readonly hash: string;
@@ -79,7 +79,7 @@ export interface VerdictRecord {
   readonly tail: Uint8Array;
 }
 
-/** What a data plane's `verdicts` event holds. Throws RangeError if it is cut short: our own data plane made it. */
+/** Decodes the data plane's `verdicts` event. It comes from this process, so truncation throws RangeError. */
 export function decodeVerdicts(bytes: Uint8Array): VerdictRecord[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const records: VerdictRecord[] = [];
@@ -102,7 +102,7 @@ export function decodeVerdicts(bytes: Uint8Array): VerdictRecord[] {
   return records;
 }
 
-/** What a `check-due` event holds: the payload to propose, and what was said before each position. */
+/** Decodes a `check-due` event: the payload to propose, and the output bytes before each position. */
 export function decodeDue(bytes: Uint8Array): { payload: Uint8Array; tails: Uint8Array[] } {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const length = view.getUint32(0, true);
@@ -129,10 +129,13 @@ function addressText(bytes: Uint8Array): string {
   return `[${groups.join(':')}]`;
 }
 
-/** One application's output: a port of the guest (0: all that have no row of their own). Status reports it as it is. */
+/**
+ * Output counters for one port of the guest (0: all ports without their own row). Status reports them
+ * unchanged.
+ */
 export interface OutputApplication {
   readonly port: number;
-  /** Connections whose output ended, and those that a reset cut short. */
+  /** Connections whose output ended, and those that a reset aborted. */
   readonly flowsEnded: number;
   readonly flowsCut: number;
   readonly bytes: number;
@@ -143,8 +146,11 @@ export interface OutputApplication {
   readonly late: number;
   readonly diverged: number;
   readonly skipped: number;
-  /** Connections that were forgotten before their end was checked. */
+  /** Connections that were evicted before their end was checked. */
   readonly unchecked: number;
-  /** Over all ended connections, in any order: equal on replicas whose guests said the same, unless all backups were passive meanwhile. */
+  /**
+   * An order-independent digest of all ended connections. It is equal on replicas with equal output, unless
+   * all backups were passive meanwhile.
+   */
   readonly summary: string;
 }

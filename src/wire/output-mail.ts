@@ -1,11 +1,14 @@
-/** What replicas tell each other about outputs: a replica its verdicts on one check, and the primary that it has them. */
+/**
+ * Messages about output checks: a replica reports its verdicts on one check, and the primary acknowledges
+ * them.
+ */
 import { pack } from 'msgpackr';
 
 import { mailTags } from './engine-mail.js';
 import { maxCheckItems, maxTailBytes } from './output-check.js';
 import { isCount, unpacked } from './unpacked.js';
 
-/** Where a guest said something else. */
+/** An item on which a guest's output differs. */
 export interface DivergedItem {
   readonly index: number;
   readonly position: number;
@@ -35,7 +38,7 @@ export interface VerdictAck {
 export type OutputMail = VerdictReport | VerdictAck;
 
 export const noVerdict = 255;
-/** More would not fit a mail. */
+/** Keeps a report within the size limit of a control message. */
 export const maxDivergedPerReport = 8;
 
 export function encodeOutputMail(mail: OutputMail): Uint8Array {

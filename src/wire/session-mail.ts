@@ -11,7 +11,7 @@ export type SessionKind = 'resync' | 'verify' | 'last-sync';
 export type SessionMessage =
   | TransferMessage
   | ({ readonly type: 'last-sync' } & Omit<Extract<LastSyncMail, { type: 'offer' }>, 'type'>)
-  /** The target of a last sync has the disks, durably. */
+  /** The target of a last sync has stored the disks durably. */
   | { readonly type: 'complete'; readonly session: SessionId };
 
 export type MessageOf<Type extends SessionMessage['type']> = Extract<SessionMessage, { type: Type }>;

@@ -1,6 +1,6 @@
 /**
- * What source and target of a state transfer say to each other beside the pages: msgpack, checked strictly on
- * the way in. Every message may be lost or repeated; a session's number makes late ones harmless.
+ * The control messages between the source and the target of a state transfer: msgpack, validated strictly on
+ * receipt. Any message may be lost or duplicated. The session id makes late ones harmless.
  */
 import { pack } from 'msgpackr';
 
@@ -10,18 +10,18 @@ import type { Branch } from './disk-history.js';
 import { isCount, unpacked } from './unpacked.js';
 import type { Op, View } from './viewstamp.js';
 
-/** Longest message, in bytes: two grants and the words around them. */
+/** Longest message, in bytes: two grants and the other fields. */
 export const maxTransferMessageBytes = 2048;
 export const maxGrantBytes = 768;
 export const sessionKeyBytes = 32;
 const maxTextChars = 200;
 
-/** Number of a session, unique among all that a cluster ever begins: its view, and a count within it. */
+/** Unique over a cluster's lifetime: the session's view, and a counter within that view. */
 export type SessionId = number;
 
-/** 20 transfers a second last for 310 days of one view. All numbers are exact below 2^53: there is room for 8 million views. */
+/** At 20 transfers a second, one view lasts 310 days. Ids stay below 2^53 for 8 million views. */
 export const sessionsPerView = 2 ** 30;
-/** Verifications have numbers above it, transfers below. */
+/** Within a view, verifications count from here, and transfers stay below. */
 export const firstVerification = 2 ** 29;
 
 export function sessionId(view: View, count: number): SessionId {
@@ -36,15 +36,18 @@ export function viewOfSession(session: SessionId): View {
 export interface StreamOffer {
   /** The target stays paused, and gets the epochs that follow. */
   readonly passive: boolean;
-  /** Those that the source's guest descends from. */
+  /** The epochs that the source's guest descends from. */
   readonly epochs: readonly Branch[];
 }
 
 export type TransferMessage =
   /**
-   * The primary of `view` would fill the receiver. `machine` must equal the receiver's own. `key`: of the page
-   * digests, fresh. `baseOp`: the vm-sync entry at which both were equal last; 0: none known. `inbox`: what the
-   * target needs to write to the source. `keep`: the target's guest must not be given up for it.
+   * The primary of `view` offers to resync the receiver.
+   * - `machine` must equal the receiver's.
+   * - `key`: a fresh key for the page digests.
+   * - `baseOp`: the last vm-sync entry at which both guests were equal; 0: none is known.
+   * - `inbox`: the grant with which the target writes to the source.
+   * - `keep`: the target must not discard its guest for this session.
    */
   | {
       readonly type: 'offer';
@@ -54,16 +57,22 @@ export type TransferMessage =
       readonly ramBytes: number;
       readonly baseOp: Op;
       readonly keep: boolean;
-      /** Of the source's disks; empty: compare all of them. With it, their history follows the device state. From protocol 11. */
+      /**
+       * The lineage of the source's disks; empty: compare them in full. If present, their history follows the
+       * device state. From protocol 11.
+       */
       readonly lineage?: readonly Branch[];
-      /** With a `lineage`: this checkpoint completes a row that has compared all of the disks. */
+      /** With a `lineage`: this checkpoint completes a series that has compared the disks in full. */
       readonly repairs?: true;
       /** From protocol 11. Absent: the target becomes active, and no epoch is a common point. */
       readonly stream?: StreamOffer;
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
     }
-  /** The primary of `view` would compare the receiver's guest with its own. It opens an inbox; the receiver opens nothing. */
+  /**
+   * The primary of `view` offers to compare the receiver's guest with its own. Only the primary exposes
+   * memory.
+   */
   | {
       readonly type: 'verify';
       readonly session: SessionId;
@@ -80,15 +89,15 @@ export type TransferMessage =
       readonly based: boolean;
       /** In answer to a `lineage`: the newest generation that both have; 0: none. */
       readonly generation?: number;
-      /** It is `based` on this epoch of the offered ones, and not on `baseOp`. */
+      /** The target is `based` on this offered epoch instead of `baseOp`. */
       readonly epoch?: number;
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
-  /** In answer to a repeated offer: the target is still taking room for the memory. From protocol 12. */
+  /** In answer to a repeated offer: the target is still allocating the guest's memory. From protocol 12. */
   | { readonly type: 'preparing'; readonly session: SessionId }
   | { readonly type: 'refuse'; readonly session: SessionId; readonly reason: string }
-  /** Either side gives the session up. */
+  /** Either side aborts the session. */
   | { readonly type: 'abandon'; readonly session: SessionId; readonly reason: string };
 
 const types = ['offer', 'accept', 'refuse', 'abandon', 'verify', 'preparing'] as const;
@@ -173,7 +182,7 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   }
 }
 
-/** Absent fields are null, and left out at the end: members of protocol 10 accept none. */
+/** Absent fields are null, and trailing ones are omitted, because protocol 10 accepts none. */
 function optionalFields(fields: readonly unknown[]): unknown[] {
   return fields
     .slice(0, fields.findLastIndex((field) => field !== undefined) + 1)

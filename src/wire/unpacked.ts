@@ -1,7 +1,7 @@
 /** Reads and checks msgpack that another member wrote. */
 import { unpack } from 'msgpackr';
 
-/** null: it cannot be read. */
+/** null: malformed. */
 export function unpacked(bytes: Uint8Array): unknown {
   try {
     return unpack(bytes);

@@ -1,13 +1,16 @@
-/** What comparing two guests has shown, as the data plane tells it (native/plane/transfer/verify.h: VerifyReport). */
+/**
+ * The result of comparing two guests, as the data plane encodes it (VerifyReport in
+ * native/plane/transfer/verify.h).
+ */
 import { assert } from '../lib/assert.js';
 
 export interface VerifyReport {
-  /** Pages that are not empty here, there, or on both sides; and those of them that differ. */
+  /** Pages that are non-empty on either side, and how many of them differ. */
   readonly pages: number;
   readonly differing: number;
-  /** Numbers of the first of them. */
+  /** The numbers of the first differing pages. */
   readonly firstPages: readonly number[];
-  /** Connections that either side has, and those that only one has, or that stand elsewhere. */
+  /** Connections on either side, and how many exist on one side only or differ in position. */
   readonly flows: number;
   readonly flowsDiffering: number;
   /** Frames that the guest has not taken from its ring. */
@@ -15,7 +18,7 @@ export interface VerifyReport {
   /** The built-in service; null: there is none. */
   readonly service: 'equal' | 'different' | null;
   readonly targetStoodNs: number;
-  /** What saving the devices has written. */
+  /** The saved device states. */
   readonly devices: { readonly source: Uint8Array; readonly target: Uint8Array };
 }
 

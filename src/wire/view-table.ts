@@ -1,7 +1,7 @@
 /**
- * View tables: for every view in a log, its first op. Two tables and two last ops give the exact point up to
- * which two logs agree, because entries with the same viewstamp are the same entry and have the same past
- * (Raft's log matching property).
+ * View tables: the first op of each view in a log. Two tables and two last ops determine the common prefix of
+ * two logs, because entries with the same viewstamp are identical and have identical predecessors (Raft's log
+ * matching property).
  */
 import type { Op, View, Viewstamp } from './viewstamp.js';
 
@@ -13,11 +13,14 @@ export interface ViewTableRow {
 /** Ascending by view and by firstOp. */
 export type ViewTable = readonly ViewTableRow[];
 
-/** The entry that a log stands behind: it and all before it are committed, and not in the log. Op 0: it stands behind nothing. */
+/**
+ * The entry that precedes a log's first. It and all earlier entries are committed and discarded. Op 0: the
+ * log starts at op 1.
+ */
 export interface LogBase {
   readonly op: Op;
   readonly view: View;
-  /** What the first entry of the log is chained to. */
+  /** The checksum that the log's first entry chains to. */
   readonly checksum: number;
 }
 
@@ -36,7 +39,7 @@ function lastOpOfRow(table: ViewTable, index: number, lastOp: Op): Op {
   return next === undefined ? lastOp : next.firstOp - 1;
 }
 
-/** The view of the entry `op`; 0: the table begins behind it. */
+/** The view of the entry `op`; 0: the table begins after it. */
 export function viewOfOp(table: ViewTable, op: Op): View {
   return table.findLast(({ firstOp }) => firstOp <= op)?.view ?? 0;
 }

@@ -1,6 +1,6 @@
 /**
- * Viewstamps: the order of everything. A viewstamp is (view, op), ordered by view first; op is dense from 1,
- * view only grows. Both are integers below 2^53 (a view or op beyond that is refused at the boundary).
+ * A viewstamp is (view, op), ordered by view first. Ops are dense from 1, and views only grow. Both are
+ * integers below 2^53; decoders reject larger ones.
  */
 
 export type View = number & { readonly __brand?: 'view' };
