@@ -1,4 +1,4 @@
-/** The other end of the admin protocol: one request, one answer. */
+/** The client of the admin protocol: one request, one reply. */
 import { connect } from 'node:net';
 
 import { bounds } from '../../lib/bounds.js';
@@ -9,7 +9,7 @@ import type { ReplicaStatus } from './status.js';
 
 export interface CallOptions {
   readonly timeoutMs?: number;
-  /** The answer is of no use any more: the call fails with the signal's reason. */
+  /** Aborts the call, which then fails with the signal's reason. */
   readonly signal?: AbortSignal;
 }
 
@@ -66,12 +66,12 @@ function exchange(path: string, method: string, params: unknown, options: CallOp
 }
 
 export async function fetchStatus(path: string, options: CallOptions = {}): Promise<ReplicaStatus> {
-  // The shape is the daemon's own promise. One that has not been upgraded yet says nothing of whom it waits for.
+  // The reply is not validated. An older daemon omits `bootWait`.
   const status = await callDaemon(path, 'status', {}, options);
   return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
 }
 
-/** Whether any process accepts connections on the socket `path`, be it busy or not. */
+/** Whether any process accepts connections on the socket `path`, even if it is busy. */
 export function someoneListens(path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const socket = connect(path);
@@ -82,7 +82,7 @@ export function someoneListens(path: string): Promise<boolean> {
     socket.once('error', (error) => {
       const errno = errnoOf(error);
       if (errno === 'ECONNREFUSED' || errno === 'ENOENT' || errno === 'ENOTSOCK') resolve(false);
-      // A full backlog is a listener that does not get round to accepting.
+      // A full backlog means that a listener exists, but is not accepting.
       else if (errno === 'EAGAIN') resolve(true);
       else reject(new FalconError('DAEMON_UNREACHABLE', messageOf(error), { cause: error }));
     });

@@ -1,10 +1,10 @@
-/** What the manager of a fleet tells. */
+/** The status that a fleet's manager reports. */
 import type { HostState } from '../../fleet/host-states.js';
 import type { HostSpec, MemberState, VmPlace } from '../../fleet/types.js';
 
 export interface FleetHost extends Omit<HostSpec, 'password'> {
   readonly state: HostState;
-  /** How long it has been in this state, in time during which somebody managed the fleet. */
+  /** How long it has been in this state, counting only time in which the manager had a primary. */
   readonly forMs: number;
   readonly why: string;
   readonly next: string;
@@ -22,7 +22,7 @@ export interface FleetVm {
   readonly cluster: string;
   readonly memoryMiB: number;
   readonly members: readonly (VmPlace & { readonly state: MemberState; readonly forMs: number })[];
-  /** The member that is being given another host; null: none is. */
+  /** The member that is moving to another host; null: none. */
   readonly moving: (VmPlace & { readonly from: string }) | null;
   /** What is missing, and why nothing is done about it; null: nothing. */
   readonly lacks: string | null;
@@ -39,7 +39,7 @@ export interface FleetStatus {
   readonly settings: Readonly<Record<string, number>>;
 }
 
-/** A line of the fleet's story. */
+/** An event in the fleet's journal. */
 export interface FleetEvent {
   /** ISO 8601, for people to read. */
   readonly at: string;

@@ -1,4 +1,4 @@
-/** What a replica's status says of the parts of its machine that change while the VM runs. */
+/** The status of the parts of a replica's machine that change while the VM runs. */
 import type { LabelledDrive, RescueImage } from '../../guest/media.js';
 
 export interface MachineStatus {

@@ -4,7 +4,7 @@
  *   request  {"id": 1, "method": "status", "params": {}}
  *   reply    {"id": 1, "result": ...}   or   {"id": 1, "error": {"code": "...", "message": "...", "detail": "..."}}
  *
- * A reply whose id is null answers something that was no request.
+ * A reply whose id is null answers a line that was not a valid request.
  */
 import { StringDecoder } from 'node:string_decoder';
 
@@ -22,7 +22,7 @@ export interface Request {
 /** Older releases send `code` and `message` alone. */
 export interface ReplyError {
   readonly code: string;
-  /** The whole text, for people. */
+  /** The full text, for people. */
   readonly message: string;
   readonly detail?: string | undefined;
   readonly path?: string | undefined;

@@ -1,5 +1,5 @@
 /**
- * How a request is declared. Its parameters are checked by whoever answers; its result is typed, not checked.
+ * How a request is declared. Its parameters are checked by the server; its result is typed, not checked.
  *
  * Unknown parameters are ignored, so that a newer caller can talk to an older daemon. A new parameter whose absence
  * would be unsafe therefore needs a new request.

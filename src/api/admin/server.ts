@@ -1,9 +1,9 @@
 /**
- * The daemon's end of the admin protocol.
+ * The server of the admin protocol.
  *
- * Whoever may open the socket may ask; that is the file's owner alone. Still nothing that a client does may
- * hold the daemon up: connections, the length of a line, requests in flight and time are all bounded, and a
- * client that exceeds a bound is told the code and dropped.
+ * Only the socket's owner can connect, and may send any request. Still, no client may stall the daemon.
+ * Connections, line length, requests in flight and time are all bounded, and a client that exceeds a bound
+ * gets an error code and is disconnected.
  */
 import { chmodSync, statSync, unlinkSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -29,7 +29,7 @@ export interface AdminServer {
 }
 
 export interface AdminServerOptions {
-  /** For tests: how long a client may take over a line or an answer. */
+  /** For tests: how long a client may take to send a line or to read a reply. */
   readonly slowMs?: number;
   /** How long a connection may have no request under way. */
   readonly idleMs?: number;
@@ -38,9 +38,8 @@ export interface AdminServerOptions {
 }
 
 /**
- * Listens on the Unix socket `path`, mode 0600. A socket file that a dead daemon left is replaced, so whoever calls this has
- * the node's lock.
- * Errors: ALREADY_RUNNING if a live daemon has it.
+ * Listens on the Unix socket `path`, mode 0600. A socket file that a dead daemon left is replaced, so the
+ * caller must hold the node's lock. Errors: ALREADY_RUNNING if a live daemon has it.
  */
 export async function startAdminServer(
   path: string,
@@ -60,7 +59,7 @@ export async function startAdminServer(
   return closer(server, path, connections, job);
 }
 
-/** Removes a socket that nobody listens on. Errors: ALREADY_RUNNING if somebody does. */
+/** Removes a socket without a listener. Errors: ALREADY_RUNNING if it has one. */
 export async function removeStaleSocket(path: string): Promise<void> {
   const found = statSync(path, { throwIfNoEntry: false });
   if (found === undefined) return;
@@ -84,7 +83,7 @@ function closer(server: Server, path: string, connections: Set<Connection>, job:
   let closing: Promise<void> | null = null;
   async function close(): Promise<void> {
     job.stop();
-    // The path may be another daemon's by now, if somebody removed ours by hand.
+    // If this socket was removed by hand, the path may now be another daemon's.
     const current = statSync(path, { throwIfNoEntry: false });
     const stopped = new Promise<void>((resolve) => server.close(() => resolve()));
     for (const connection of connections) connection.drop();
@@ -133,7 +132,7 @@ class Connection {
     this.socket = socket;
     this.handlers = handlers;
     this.slowMs = slowMs;
-    // A client that goes away in the middle is no trouble of ours; 'close' follows.
+    // A client that disconnects early is no error of the server. 'close' follows.
     socket.on('error', () => undefined);
   }
 
@@ -151,12 +150,12 @@ class Connection {
     this.socket.destroy();
   }
 
-  /** Says why, and ends the connection. */
+  /** Sends the error, and closes the connection. */
   refuse(error: FalconError): void {
     this.stopTimer();
     this.socket.removeAllListeners('data');
     this.socket.end(formatLine(errorReply(null, error)));
-    // Bytes that still arrive are thrown away, so that the refusal is not lost in a reset; but not for ever.
+    // Further input is discarded for a limited time, so that a reset does not destroy the error reply.
     this.socket.resume();
     this.socket.setTimeout(this.slowMs, () => this.socket.destroy());
     setTimeout(() => this.socket.destroy(), this.slowMs).unref();
@@ -205,7 +204,7 @@ class Connection {
     this.socket.resume();
   }
 
-  /** `wrong`: the line was no request, and what follows it cannot be trusted to be one. */
+  /** `wrong`: the line was not a request, so the rest of the stream cannot be trusted. */
   private async answer(line: string): Promise<{ reply: string; wrong: FalconError | null }> {
     let request: Request;
     try {

@@ -1,4 +1,4 @@
-/** What a replica tells about itself: the answer to `status` on the admin socket. */
+/** A replica's status: the reply to `status` on the admin socket. */
 import type { ArchiveFindings, Schedule, ScheduleState } from '../../guest/schedule.js';
 import type { DesiredState, HaltCause, Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
@@ -18,31 +18,40 @@ export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | '
 
 export interface PeerStatus {
   readonly name: string;
-  /** Of the host that has its place now. */
+  /** The address of the member's current host. */
   readonly address: string;
   /** The preferred one first. Older releases omit it. */
   readonly paths?: readonly PathStatus[];
   readonly connected: boolean;
-  /** How long it has been silent; members say something all the time. null: it was not heard since this replica's start. */
+  /**
+   * The time since its last message; members send continuously. null: none has arrived since this replica
+   * started.
+   */
   readonly silentMs: number | null;
-  /** `lost`: this primary cannot feed it. */
+  /** `lost`: this primary cannot replicate to it. */
   readonly state: 'up' | 'down' | 'lost';
-  /** Why it is not up, or was not when it last was not. */
+  /** The reason for its current or most recent outage. */
   readonly trouble: {
     readonly code: string;
     readonly detail: string;
     /** ISO 8601, for people to read. */
     readonly at: string;
   } | null;
-  /** Why it was not let in when it was met last; null: it was. It lives, and comes in once that is mended. */
+  /**
+   * Why its last connection was refused; null: it was accepted. The peer is alive, and joins once the cause
+   * is fixed.
+   */
   readonly refused: { readonly code: string; readonly detail: string; readonly at: string } | null;
   /** How often its connection has broken since this replica started. */
   readonly breaks: number;
   /** The highest op that the peer has acknowledged as durable; null: not known here. */
   readonly ackedOp: number | null;
-  /** Its log ended before this primary's and began anew at this op when it was connected last; null: it went on. */
+  /**
+   * The op at which its log was restarted on its last connection, because it ended before this primary's
+   * began; null: it continued.
+   */
   readonly anewFromOp: number | null;
-  /** Whether the peer has a guest that could take over. */
+  /** Whether the peer has a guest that is eligible for a failover. */
   readonly guest: boolean;
   /** It votes and stores, and runs no guest. */
   readonly witness: boolean;
@@ -50,28 +59,31 @@ export interface PeerStatus {
   readonly learner?: true;
 }
 
-/** A member that may have the last whole copy of the guest, and cannot be asked. */
+/** An unreachable member that may have the VM's last consistent guest. */
 export interface AwaitedMember {
   readonly name: string;
   readonly connected: boolean;
-  /** Why there is no connection to it, and since when; null: it was not met since this replica's start. */
+  /** Why it is disconnected, and since when; null: it has not connected since this replica started. */
   readonly trouble: PeerStatus['trouble'];
-  /** When it said last that its guest is whole (ISO 8601); null: not since this replica's start. */
+  /** When it last reported a running guest (ISO 8601); null: not since this replica started. */
   readonly wholeAt: string | null;
-  /** What its copies of the VM's disks hold; null: it does not say, or the VM has none. */
+  /** The content of its disk images; null: not reported, or the VM has none. */
   readonly disks: DiskContent | null;
 }
 
 /** A primary that knows of no guest. */
 export interface BootWaitStatus {
-  /** behind: there is one, and it lacks something that clients know. */
+  /** `behind`: a guest exists, but lacks state that clients have seen. */
   readonly guest: 'none' | 'behind';
   readonly since: string;
-  /** No guest is booted before they are heard or given up (`falcon boot`): that would end the last copy. */
+  /**
+   * No guest boots until these members reconnect or are abandoned (`falcon boot`), since a boot would discard
+   * the last consistent guest.
+   */
   readonly members: readonly AwaitedMember[];
-  /** When guests are booted; null: it waits for `members`. */
+  /** When the guests will boot; null: it waits for `members`. */
   readonly bootAt: string | null;
-  /** Boots in a row, each soon after the one before. */
+  /** The number of consecutive boots in quick succession. */
   readonly boots: number;
 }
 
@@ -85,31 +97,31 @@ export interface TakeoverStatus {
   readonly gateMs: number;
 }
 
-/** A session of state transfer that is over, as its source saw it. */
+/** A finished resync, as recorded by its source. */
 export interface SyncRecord {
   readonly target: string;
   /** When it began. */
   readonly at: string;
   readonly reason: 'fill' | 'diverged' | 'asked' | 'turn' | 'checked' | 'mended';
   readonly ok: boolean;
-  /** Why it was given up; empty if it was not. */
+  /** Why it was aborted; empty if it was not. */
   readonly why: string;
-  /** Op of the vm-sync entry behind which both guests were equal; 0: it did not come so far. */
+  /** The op of the vm-sync entry at which both guests were equal; 0: the session did not get that far. */
   readonly op: number;
-  /** Only pages changed since an earlier session were looked at. */
+  /** Only pages changed since an earlier session were compared. */
   readonly based: boolean;
   readonly rounds: number;
-  /** Pages of 4096 bytes, in all rounds: looked at = equal + sent + found. */
+  /** Pages of 4096 bytes, over all rounds: pages = equal + sent + found. */
   readonly pages: number;
   readonly equal: number;
   readonly sent: number;
-  /** Of those sent: only the blocks that differ. */
+  /** Sent pages of which only the differing blocks were sent. */
   readonly partial: number;
-  /** Differed, and the target had their contents at other places of its memory. */
+  /** Pages that differed, but whose contents the target had elsewhere in its memory. */
   readonly found: number;
-  /** Of contents sent. */
+  /** Bytes of page contents sent. */
   readonly bytes: number;
-  /** Of page sets and digests, both ways. */
+  /** Bytes of page sets and digests, in both directions. */
   readonly overheadBytes: number;
   /** Of the last round, which is sent from the checkpoint. */
   readonly finalPages: number;
@@ -120,7 +132,7 @@ export interface SyncRecord {
   readonly refineMs: number;
   readonly moveMs: number;
   readonly durationMs: number;
-  /** How long the source's guest stood still. */
+  /** How long the source's guest was paused. */
   readonly pauseMs: number;
   /** The pause is one step, `saveMs`. The other parts are 0, unless the source runs 0.3.0 or earlier. */
   readonly pauseParts: {
@@ -133,28 +145,34 @@ export interface SyncRecord {
   };
 }
 
-/** Two guests compared at one viewstamp, as the source saw it. Nothing was changed. */
+/** A comparison of two guests at one viewstamp, as recorded by its source. It changes neither guest. */
 export interface VerifyResult {
   readonly source: string;
   readonly target: string;
   readonly reason: 'verify';
   readonly ok: boolean;
-  /** Why it was given up; empty if it was not. */
+  /** Why it was aborted; empty if it was not. */
   readonly why: string;
-  /** The viewstamp of the vm-sync entry behind which both guests stood; op 0: it did not come so far. */
+  /**
+   * The viewstamp of the vm-sync entry at which both guests were paused; op 0: the session did not get that
+   * far.
+   */
   readonly view: number;
   readonly op: number;
   readonly durationMs: number;
-  /** How long the source's guest stood still. */
+  /** How long the source's guest was paused. */
   readonly pauseMs: number;
-  /** null: it was given up. */
+  /** null: it was aborted. */
   readonly findings: {
-    /** Pages of 4096 bytes that are not empty on both sides; and the numbers of the first that differ. */
+    /** Pages of 4096 bytes that are non-empty on either side, and the numbers of the first that differ. */
     readonly pages: number;
     readonly equal: number;
     readonly differing: number;
     readonly firstPages: readonly number[];
-    /** Devices, and memories beside the main one, that either side has. `trouble`: why they could not be told apart. */
+    /**
+     * The devices and additional memory regions of either side. `trouble`: why the saved state could not be
+     * split into them.
+     */
     readonly devices: {
       readonly parts: number;
       readonly differing: readonly { readonly name: string; readonly bytes: number; readonly of: number }[];
@@ -162,17 +180,17 @@ export interface VerifyResult {
     };
     /** The service of `vm: none`; null: there is none. */
     readonly service: 'equal' | 'different' | null;
-    /** Open connections, and those that only one side has, or that have come further on one. */
+    /** Open connections, and how many exist on one side only or differ in position. */
     readonly flows: number;
     readonly flowsDiffering: number;
     /** Frames that the guests had not taken yet. */
     readonly framesWaiting: { readonly source: number; readonly target: number };
-    /** How long delivery stood at the target. */
+    /** How long delivery was paused at the target. */
     readonly targetPauseMs: number;
   } | null;
 }
 
-/** How much of the disks was looked at. What both sides have already does not go over. */
+/** How much of the disks has been compared. Data that is already equal is not sent. */
 export interface DiskProgressStatus {
   readonly bytes: number;
   readonly ofBytes: number;
@@ -206,11 +224,14 @@ export interface SyncStatus {
   readonly verified: readonly VerifyResult[];
 }
 
-/** What comparing a backup's disks with the primary's has shown: places that differ though nobody has written there. */
+/**
+ * The result of comparing a backup's disks with the primary's: pages that differ although no guest has
+ * written them.
+ */
 export interface DiskCheckResult {
   readonly source: string;
   readonly target: string;
-  /** Of 4096 bytes. */
+  /** Pages of 4096 bytes. */
   readonly pages: number;
   /** The first of them. */
   readonly first: readonly { readonly disk: string; readonly byte: number }[];
@@ -234,14 +255,14 @@ export interface RdmaStatus {
   readonly posted: number;
   readonly signaled: number;
   readonly signaledFraction: number;
-  /** Of the writes: copied into the work request; copied into registered memory first. */
+  /** Writes that were inlined in the work request, and those that were first copied to registered memory. */
   readonly inlined: number;
   readonly inlineFraction: number;
   readonly staged: number;
   readonly stagedFraction: number;
-  /** Reads of a word, made only to learn of the completion of others. */
+  /** One-word RDMA reads, posted only to learn that earlier work requests have completed. */
   readonly probes: number;
-  /** The device's own counters of repeats, by its names, for all that use the port; null: it tells none. */
+  /** The device's retransmission counters, by its own names and for all users of the port; null: it has none. */
   readonly retries: Readonly<Record<string, number>> | null;
 }
 
@@ -258,17 +279,17 @@ export interface LinkStatus {
   readonly rdma: RdmaStatus | null;
 }
 
-/** What one application (a port of the guest) has said, and this replica's verdicts on it. */
+/** The output of one application (a port of the guest), and this replica's verdicts on it. */
 export type OutputStatus = OutputApplication;
 
-/** One place where a guest said something else than the primary's. */
+/** A position at which a guest's output differs from the primary's. */
 export interface DivergenceStatus {
   readonly view: number;
   readonly op: number;
   readonly index: number;
   readonly member: string;
   readonly client: string;
-  /** Tells connections on the same ports apart. */
+  /** Distinguishes connections with the same ports. */
   readonly clientIss: number;
   readonly port: number;
   /** This much of the connection's output was compared, and this much had been equal before. */
@@ -302,14 +323,17 @@ export interface DivergenceReport {
   readonly divergences: readonly DivergenceStatus[];
 }
 
-/** When output leaves. The rest is null, or as at the start, with `immediate`. */
+/** The state of output release. With `immediate`, the other fields are null or keep their initial values. */
 export interface ReleaseStatus {
   readonly mode: ReleaseMode;
-  /** Members whose guests have the state that clients know of; null: nothing has left since the VM was booted, or it is not known. */
+  /**
+   * Members whose guests have all state that clients have seen; null: unknown, or no output was released
+   * since the VM booted.
+   */
   readonly inSync: readonly string[] | null;
-  /** For how long the oldest output waits; null: none does. */
+  /** How long the oldest held output has waited; null: none is held. */
   readonly waitsMs: number | null;
-  /** Of all output of this replica that has left: so long it waited at most, up to the next power of two. */
+  /** Percentiles of the hold time of all output that this replica has released, rounded up to a power of two. */
   readonly waitP50Ms: number;
   readonly waitP99Ms: number;
   /** Resyncs of the last ten seconds: their rate, and the mean pause and size. null: fewer than two. */
@@ -325,12 +349,12 @@ export interface HardwareStatus {
   readonly disks: readonly number[];
 }
 
-/** A replica's copy of the VM's disks. */
+/** A replica's disk images. */
 export interface DiskStatus {
   readonly content: DiskContent;
-  /** When it was last known to hold what clients knew; null: never. */
+  /** When they were last known to be in sync; null: never. */
   readonly levelAt: string | null;
-  /** When all of them were last made, or found, equal to another member's; null: never. */
+  /** When they were last copied from, or verified against, another member's in full; null: never. */
   readonly equalAt: string | null;
 }
 
@@ -358,9 +382,9 @@ export interface ReplicaStatus {
   readonly version: string;
   /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. Older releases omit it. */
   readonly qemuVersion?: string | null;
-  /** What this daemon speaks and writes. */
+  /** The protocol and file format versions that this daemon supports. */
   readonly formats: Formats;
-  /** The version of the protocol in which this cluster writes: the newest that all members know. */
+  /** The protocol version that this cluster writes: the newest that all members support. */
   readonly spoken: number;
   readonly cluster: string;
   readonly role: 'primary' | 'backup' | 'candidate' | 'witness';
@@ -376,9 +400,9 @@ export interface ReplicaStatus {
   /** Committed ops that this replica's guest has not been given yet. */
   readonly lagOps: number;
   readonly lease: { readonly held: boolean; readonly remainingMs: number | null };
-  /** `armed`: open as far as the election goes, and waiting for the guest or the lease. */
+  /** `armed`: the election allows it to open, but it waits for the guest or the lease. */
   readonly gate: 'open' | 'closed' | 'armed';
-  /** As a primary it lets input in. */
+  /** As the primary, it accepts client input. */
   readonly admitted: boolean;
   /** It has booted the VM, and the initial sync is under way, for `timeouts.initialSyncMs` at most. Absent before protocol 12. */
   readonly starting?: boolean;
@@ -387,7 +411,10 @@ export interface ReplicaStatus {
     /** Counts the boots of this replica's guest. */
     readonly epoch: number;
     readonly pid: number | null;
-    /** Op of the vm-sync entry by which it became a copy of another; 0: it was booted here, or there is none. */
+    /**
+     * The op of the vm-sync entry of the last checkpoint that it loaded; 0: it was booted here, or there is
+     * no guest.
+     */
     readonly syncOp: number;
     /** How often this daemon has paused the guest for a repair; absent: never. */
     readonly repairs?: number;
@@ -399,7 +426,7 @@ export interface ReplicaStatus {
     readonly starting?: true;
     /** Why the guest that outlived the previous daemon cannot be adopted yet. Absent: there is no obstacle. */
     readonly waitsFor?: string;
-    /** It stands for good, and is kept to be examined; null: it is not. */
+    /** It is paused permanently, and kept for diagnosis; null: it is not. */
     readonly frozen: { readonly reason: string; readonly at: string } | null;
   };
   /** null: a witness, or a cluster without a VM. */
@@ -439,7 +466,10 @@ export interface ReplicaStatus {
   readonly durability: 'disk' | 'memory';
   readonly fabric: string;
   readonly link: LinkStatus;
-  /** Who was not let in: wrong secret, wrong version, anything else wrong, gone before a hello was said. */
+  /**
+   * Refused connections, by reason: wrong secret, wrong version, another mismatch, or closed before the
+   * hello.
+   */
   readonly refused: {
     readonly secret: number;
     readonly version: number;
@@ -447,7 +477,10 @@ export interface ReplicaStatus {
     readonly unfinished: number;
   };
   readonly lan: 'flood' | 'learn';
-  /** Members whose taps show frames for the VM while this one's has not for a while: a cable, or a firewall. */
+  /**
+   * Members whose taps receive frames for the VM while this one's has not for a while. Suspect a link or a
+   * firewall.
+   */
   readonly heardInsteadBy: readonly string[];
   /** The log lost entries that may have been acknowledged: the replica does not vote until it has caught up. */
   readonly recovering: boolean;
@@ -459,13 +492,13 @@ export interface ReplicaStatus {
   /** Of a primary with a VM and backups for it, from protocol 11. */
   readonly backups?: BackupsStatus;
   readonly outputs: readonly OutputStatus[];
-  /** Members that say something else again and again, and wait for their next copy: it stops the VM for a moment. */
+  /** Members that diverge repeatedly. Their next resync is delayed, because each one pauses the VM briefly. */
   readonly healsWaiting: readonly { readonly node: string; readonly inMs: number; readonly why: string }[];
   readonly counters: Readonly<Record<string, number>>;
   readonly lastTakeover?: TakeoverStatus;
 }
 
-/** Clients hear this replica, as far as it knows. */
+/** Whether this replica serves clients, as far as it knows. */
 export function isServing({
   role,
   gate,
@@ -474,7 +507,7 @@ export function isServing({
   return protection?.serving ?? (role === 'primary' && gate === 'open');
 }
 
-/** Its connections may take longer to end. */
+/** Whether a peer is reachable. Silence counts, because a dead peer's connection may take longer to close. */
 export function isHeard({ connected, silentMs }: Partial<PeerStatus>, own: Bounds = bounds): boolean {
   return connected === true && (silentMs ?? 0) < own.replicaSilentMs;
 }
@@ -485,7 +518,10 @@ export type StatusRow =
   | {
       readonly node: string;
       readonly error: { readonly code: string; readonly message: string };
-      /** What ended its daemon, by the log on this machine; null: it lives, was stopped or killed, or is elsewhere. */
+      /**
+       * Why its daemon exited, from the log on this machine; null: it runs, was stopped or killed, or is
+       * remote.
+       */
       readonly ended: string | null;
     };
 

@@ -1,8 +1,8 @@
 /**
  * The manifest of a backup: the VM's description, and the size and SHA-256 of each file.
  *
- * It names files by their suffix behind the first image's path, so a backup may be moved or renamed as a whole. It holds neither
- * the cluster's secret nor any path or program of a host.
+ * It names files by their suffix after the first image's path, so a backup may be moved or renamed as a
+ * whole. It holds neither the cluster's secret nor any path or program of a host.
  */
 import { createHash } from 'node:crypto';
 
@@ -21,8 +21,8 @@ export type ImageFormat = (typeof imageFormats)[number];
 
 const kind = 'falcon-backup';
 /**
- * Releases that know only the first would take an overlay for a whole image, those that know two a trimmed image for a point, and
- * those that know three would restore other hardware.
+ * Releases that know only the first would take an overlay for a full image, those that know two a trimmed
+ * image for a point, and those that know three would restore other hardware.
  */
 const versions = { whole: 1, overlay: 2, trimmed: 3, machine: 4 } as const;
 

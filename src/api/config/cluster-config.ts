@@ -111,7 +111,8 @@ export const verbsSchema = z.strictObject({
   minRnrTimer: integer({ min: 1, max: 31 })
     .default(12)
     .describe("The delay between those retries, in InfiniBand's encoding: 12 is 0.64 ms."),
-  // Completions come once a quarter, and what waits for them (kWordsSlab in peer_link.h) has room for 256.
+  // A completion is requested every quarter of the queue, and kWordsSlab in peer_link.h holds 256 pending
+  // words.
   sendQueue: integer({ min: 64, max: 512 }).default(512).describe('Outstanding writes to one peer.'),
   inlineBytes: integer({ min: 0, max: 1024, unit: 'bytes' })
     .default(256)

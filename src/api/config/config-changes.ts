@@ -1,4 +1,4 @@
-/** What it takes to change a setting of a cluster that runs. */
+/** How each setting of a running cluster can be changed. */
 import type { ClusterConfig } from './config.js';
 import { isRecord } from '../schema.js';
 import { timeoutNames, timeoutOf } from './timeouts.js';
@@ -6,8 +6,13 @@ import { timeoutNames, timeoutOf } from './timeouts.js';
 export const reaches = ['now', 'live', 'log', 'restart', 'together', 'command'] as const;
 
 /**
- * now: nothing that runs reads it. live: running replicas read it when they are told to. log: all members take it over together, as the log tells them. restart: a replica reads it when it starts, whatever the others have. together: votes, leases and
- * copies rest on it, so all members have the same, always. command: it goes through the log or to all members by a command of its own.
+ * How a change takes effect:
+ * - now: no running process reads the setting.
+ * - live: running replicas reread it on request.
+ * - log: all members apply it together, through the log.
+ * - restart: each replica reads it at its start, independently of the others.
+ * - together: votes, leases or resyncs depend on it, so it must always be equal on all members.
+ * - command: it has its own command, which goes through the log or to all members.
  */
 export type Reach = (typeof reaches)[number];
 
@@ -22,7 +27,7 @@ export interface Change {
 const together = 'all members must have the same';
 const atStart = 'a replica reads it when it starts';
 
-/** The first pattern that fits a path counts. */
+/** The first pattern that matches a path applies. */
 const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])[] = [
   [/^(version|cluster|fleet)$/, 'command', 'it is what the cluster is'],
   [/^(nodes|membership)$/, 'command', 'falcon member add and remove change the members'],
@@ -52,11 +57,11 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
     'restart',
     atStart,
   ],
-  // The rest is compared when members meet, or makes guests what they are.
+  // The rest is compared in the hellos, or defines the guests.
   [/./, 'together', together],
 ];
 
-/** What is compared as a whole: its parts have one fate. */
+/** Paths that are compared as one value, because all their parts change in the same way. */
 const whole =
   /^((nodes\[\d+\]|vm|timing|timeouts|log|output|guard)\.\w+|(?!(nodes|vm|timing|timeouts|log|output|guard)$)\w+)$/;
 

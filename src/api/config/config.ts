@@ -1,9 +1,9 @@
 /**
- * The configuration of a cluster: what `falcon.json` holds, checked to the last field.
+ * The cluster configuration, `falcon.json`, and its validation.
  *
- * Everything that has a sensible value has a default, so that a short file works; everything that is there
- * is checked, and an error names the path of the wrong value. Relations between fields (a lease must end
- * before anybody may stand for election) are checked here as well: they are what the promises rest on.
+ * Every field with a sensible default has one, so that a short file works. Every given field is validated,
+ * and an error names its path. So are the relations between fields on which safety rests: for example, a
+ * lease must expire before any member may start an election.
  */
 import { z } from 'zod';
 
@@ -125,8 +125,8 @@ export const defaultRdma: RdmaConfig = parse(rdmaSchema, {});
 const KiB = 1024;
 
 /**
- * Checks a parsed `falcon.json` and fills in what it leaves out. Errors: CONFIG_INVALID with the path of
- * the wrong value.
+ * Validates a parsed `falcon.json` and adds the defaults. Errors: CONFIG_INVALID with the path of the wrong
+ * value.
  */
 export function parseConfig(value: unknown): ClusterConfig {
   const config: ClusterConfig = parse(configSchema, value);
@@ -153,10 +153,10 @@ export function parseConfig(value: unknown): ClusterConfig {
 }
 
 function checkTiming(t: TimingConfig): void {
-  // A lease that one lost heartbeat ends would close the gate all the time.
+  // If one lost heartbeat ended the lease, the gate would close all the time.
   if (t.leaseMs < 3 * t.heartbeatMs)
     invalid('timing.leaseMs', 'must be at least 3 times timing.heartbeatMs', t.leaseMs);
-  // Nobody may stand for election while the old primary may still hold its lease.
+  // No member may start an election while the old primary may still hold its lease.
   if (t.leaseMs + t.driftMarginMs >= t.electionTimeoutMinMs) {
     invalid(
       'timing.electionTimeoutMinMs',
@@ -190,7 +190,7 @@ function checkLog(log: LogConfig): void {
   }
 }
 
-/** What is kept to compare outputs travels with each copy of a guest, which has a bound. */
+/** The state for output comparison is part of each checkpoint, whose size is bounded. */
 function checkConnections({ vm, output }: ClusterConfig): void {
   if (vm.kind === 'none' || vm.connectionsMax <= 4096) return;
   if (vm.connectionsMax * output.queueBytes > 16 * 1024 * KiB)
@@ -232,7 +232,7 @@ function checkHold({ output, nodes, membership }: ClusterConfig): void {
     invalid('output.whenUnprotected', 'needs at least two nodes with "vm": true', 'hold');
 }
 
-/** Guests that boot from disks of their own would not be the same. */
+/** Guests that boot independently from their own disks would diverge. */
 function checkDisks({ vm, nodes, firstBoot }: ClusterConfig): void {
   const disks = vm.kind === 'qemu' ? vm.disks : [];
   if (disks.length > 0 && firstBoot !== 'clone')

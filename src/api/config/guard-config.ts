@@ -1,4 +1,4 @@
-/** The part of the configuration that says what is watched, and when something is done about it. */
+/** The `guard` section of the configuration: what is monitored, and when the guard acts. */
 import { isAbsolute } from 'node:path';
 
 import { z } from 'zod';
@@ -15,7 +15,7 @@ const day = 24 * 3600 * second;
 
 const program = list(text(/^[^\0]*$/, 'text', 4096), { min: 1, max: 64 });
 
-/** In the words of Serviceguard and Pacemaker. */
+/** The terms are those of Serviceguard and Pacemaker. */
 const serviceSchema = z.strictObject({
   probe: z
     .enum(probes)

@@ -142,7 +142,7 @@ const readyPorts: Readonly<Record<string, string>> = {
 
 const fixedByDomain = 'on a VM that keeps its machine in vm.domain';
 
-/** What `vm.hardware` and `vm.disks` would say of such a device. */
+/** How `vm.hardware` and `vm.disks` would name such a device. */
 function kindOf({ driver }: Settings = {}): string {
   if (driver === 'virtio-net-pci') return 'virtio-net';
   if (driver === 'virtio-blk-pci') return 'virtio-blk';

@@ -1,4 +1,4 @@
-/** Between the membership that the log changes (src/wire/membership.ts) and the nodes of a configuration. */
+/** Converts between the replicated membership (src/wire/membership.ts) and the nodes of a configuration. */
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { compareVersions, firstVersion, membershipProtocol } from '../../wire/membership.js';
@@ -13,9 +13,9 @@ export { membershipProtocol };
 
 type Seated = Pick<ClusterConfig, 'nodes' | 'membership'>;
 
-/** What a survivor has, for `falcon recover` to say what may be lost. */
+/** A survivor's state, from which `falcon recover` reports what may be lost. */
 export interface SurvivorState {
-  /** It is the only member already: an earlier run has come so far. */
+  /** It is the only member already: an earlier run got that far. */
   readonly recovered: boolean;
   readonly guest: 'in-sync' | 'out-of-sync' | 'none';
   /** When it last received a heartbeat (ISO 8601); null: not since its start. */

@@ -1,4 +1,4 @@
-/** The part of the configuration that says when the guests' outputs leave, and how they are compared. */
+/** The `output` section of the configuration: when output is released, and how it is compared. */
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';

@@ -49,7 +49,10 @@ export interface Adopted {
   readonly ignored: readonly HostField[];
 }
 
-/** The VM's fields as `peer` has them, and the host's as `own` has them. Errors: CONFIG_INVALID if they do not fit together. */
+/**
+ * The VM's fields as `peer` has them, and the host's as `own` has them. Errors: CONFIG_INVALID if they are
+ * inconsistent.
+ */
 export function adoptFromPeer(own: ClusterConfig, peer: ClusterConfig): Adopted {
   const ignored: HostField[] = [];
   let config = peer;

@@ -244,7 +244,7 @@ export type QemuVmConfig = Parsed<typeof qemuVmSchema>;
 export type NoVmConfig = Parsed<typeof noVmSchema>;
 export type VmConfig = QemuVmConfig | NoVmConfig;
 
-/** All network cards of the VM that have a tap, in the guest's order. */
+/** All NICs of the VM that have a tap, in the guest's order. */
 export function cardsOf(vm: VmConfig): readonly CardConfig[] {
   if (vm.tap === null) return [];
   const { mac: own, tap, address } = vm;

@@ -4,9 +4,9 @@
  *   <dir>/falcon.json, secret             configuration, and what lets a node join
  *   <dir>/falcon.json.last-good           what status and down use if falcon.json is broken
  *   <dir>/<node>/wal/, hard-state*        log and votes
- *   <dir>/<node>/disks/, disks.json       its copy of the VM's disks, and what is known of that
+ *   <dir>/<node>/disks/, disks.json       its disk images, and their recorded state
  *   <dir>/<node>/falcond.{log,pid}, *.sock     the running daemon and its QEMU
- *   <dir>/launch.lock, <node>/lock             held by who starts daemons, and by the daemon; both files stay
+ *   <dir>/launch.lock, <node>/lock             held by the launcher, and by the daemon; both files stay
  */
 import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -145,8 +145,9 @@ export function loadCluster(directory: string): Cluster {
 }
 
 /**
- * Where the cluster is, with symbolic links resolved, and its configuration, for what needs no secret. The configuration names
- * programs that are run: nobody else may have written it. What is checked is what is read, whatever the given path leads to by then.
+ * The cluster's directory, with symbolic links resolved, and its configuration, for commands that need no
+ * secret. The configuration names programs to run, so no other user may have written it. The resolved path is
+ * both checked and read, so changing a link in between has no effect.
  */
 export function openPlace(directory: string): Omit<Cluster, 'secret'> {
   const real = resolved(directory);
@@ -223,7 +224,7 @@ export function readConfigJson(directory: string, name = 'falcon.json'): unknown
   }
 }
 
-/** A guest image says in its manifest which port its service has; a configuration that names none means that one. */
+/** A guest image names its service's port in its manifest. That is the default for the configuration. */
 function withImagePort(value: unknown): unknown {
   if (!isRecord(value) || !isRecord(value['vm'])) return value;
   const { vm } = value;
@@ -242,7 +243,7 @@ function withImagePort(value: unknown): unknown {
 /** Where a member is from now on. */
 export interface NewPlace {
   readonly address: string;
-  /** As before, if it is not said. */
+  /** Absent: unchanged. */
   readonly port?: number;
   readonly incarnation: number;
   /** Absent: those of the old host if the address stays, else none. */

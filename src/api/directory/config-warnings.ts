@@ -1,4 +1,7 @@
-/** What an edit of falcon.json means beyond what it says. An absent field has the oldest release's value, and not that of `falcon init`. */
+/**
+ * Warnings about unintended effects of an edit of falcon.json. An absent field has the oldest release's
+ * value, and not that of `falcon init`.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 

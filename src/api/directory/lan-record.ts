@@ -1,6 +1,6 @@
 /**
- * What the daemon tells the process that watches its taps (src/hosts/conntrack-watch.ts). It is a file because
- * the addresses must outlast both processes. It need not outlast the kernel, so it is never fsynced.
+ * What the daemon passes to the process that watches its taps (src/hosts/conntrack-watch.ts). It is a file
+ * because the addresses must outlast both processes. It need not outlast the kernel, so it is never fsynced.
  */
 import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';

@@ -1,9 +1,9 @@
 /**
  * Configurations that were written before Falcon filtered source addresses (protocol 6).
  *
- * Their guests could use any address, but an absent `vm.moreAddresses` now means none. The default cannot tell them
- * apart, because running members compare it. Such a cluster cannot be upgraded while it runs, so its next start from
- * cold writes down what the file meant.
+ * Their guests could use any address, but an absent `vm.moreAddresses` now means none. The default cannot
+ * distinguish them, because running members compare it. Such a cluster cannot be upgraded while it runs, so
+ * its next start from cold writes down what the file meant.
  */
 import { join } from 'node:path';
 

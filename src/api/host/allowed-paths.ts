@@ -1,6 +1,6 @@
 /**
- * The programs and files that other hosts may name in a VM's configuration on this one. Without such a limit, whoever can
- * send a configuration could run any program as root, and give a guest any disk.
+ * The programs and files that other hosts may name in a VM's configuration on this one. Without such a limit,
+ * any host that can send a configuration could run any program as root, and give a guest any disk.
  */
 import { dirname, isAbsolute, resolve } from 'node:path';
 

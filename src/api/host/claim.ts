@@ -1,7 +1,8 @@
 /**
- * What a cluster has outside its directory goes by its name: shared memory, and the hosts' namespaces. A copy of the
- * directory has the same name. So the shared folder says which directory runs the cluster on this machine, and a
- * command on any other leaves all of it alone for as long as a process of that one lives.
+ * A cluster's resources outside its directory, shared memory and network namespaces, are named after the
+ * cluster, and a copy of the directory has the same name. So the shared-memory folder records which directory
+ * runs the cluster on this machine. A command on any other directory leaves those resources alone while a
+ * process of the owner is alive.
  */
 import {
   lstatSync,

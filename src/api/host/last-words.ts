@@ -1,13 +1,13 @@
 /**
- * Why a daemon has ended, as its log tells. The last line is often none of the reason: what was under way is still logged
- * behind it, and a stack has many lines.
+ * Finds in a daemon's log why it has exited. The last line is often not the reason: pending work is still
+ * logged after it, and a stack trace has many lines.
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
 import { isRecord } from '../schema.js';
 
-/** Lines by which a process says what ends it: ours, the native code's, V8's, and an error that nobody caught. */
+/** Lines that report a fatal error: Falcon's, the native code's, V8's, and an uncaught exception. */
 const lastWords = [
   /^falcond: [A-Z][A-Z0-9_]*: /,
   /^INVARIANT_BROKEN /,
@@ -16,21 +16,21 @@ const lastWords = [
   /^[A-Za-z]*Error( \[\w+\])?: /,
 ];
 const levels = { error: 50, fatal: 60 } as const;
-/** What whoever starts a daemon writes first into its log. */
+/** The first record that a launcher writes to a daemon's log. */
 export const startRecord = 'falcond is started';
-/** Records with which a run begins: what stands before them ended an earlier one. */
+/** Records that begin a run. Earlier lines belong to a previous run. */
 const beginnings: readonly string[] = [startRecord, 'log recovered', 'falcond runs'];
 
 interface Line {
   /** As a person wants to read it. */
   readonly text: string;
-  /** Of a record; null: it is none. */
+  /** The record's log level; null: the line is not a record. */
   readonly level: number | null;
   readonly begins: boolean;
   readonly ends: boolean;
 }
 
-/** What ended the daemon's last run; null if its log does not say so: it runs, it was stopped, or it was killed. */
+/** Why the daemon's last run ended; null if the log has no reason: it runs, or was stopped or killed. */
 export function endOfDaemon(log: string): string | null {
   return linesOfLastRun(tailOf(log, 0)).findLast(({ ends }) => ends)?.text ?? null;
 }
@@ -40,7 +40,7 @@ export function explainingLine(log: string, from = 0): string | null {
   return explainingText(tailOf(log, from));
 }
 
-/** The same for a log that is no file. */
+/** The same for a log's text. */
 export function explainingText(log: string): string | null {
   const lines = linesOfLastRun(log);
   const line =
@@ -94,7 +94,7 @@ function readLine(line: string): Line {
   };
 }
 
-/** A record of pino; null: the line is none. */
+/** A pino record; null: the line is not one. */
 function recordOf(line: string): (Record<string, unknown> & { readonly msg: string }) | null {
   try {
     const record: unknown = JSON.parse(line);

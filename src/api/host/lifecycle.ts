@@ -47,8 +47,8 @@ export const ownGarbage = '--single-threaded-gc';
 const compiledAhead: readonly string[] = ['--no-lazy', '--no-flush-bytecode'];
 
 /**
- * What starts it. V8 collects garbage on the event loop's thread alone: that is a realtime one, and while it waits for V8's
- * own threads, which are not, it asks in a loop and takes their processor away.
+ * The daemon's command line. Garbage collection runs only on the event loop's thread. That thread is realtime
+ * and V8's helpers are not, so it would spin while it waits for them, and starve them of the CPU.
  */
 export function daemonCommand(program: string, directory: string, node: string): readonly string[] {
   return [process.execPath, ownGarbage, ...compiledAhead, program, ...daemonArguments(directory, node)];
@@ -63,7 +63,7 @@ export function daemonProcess(directory: string, node: string): ProcessId | null
   const wanted = operatorsProcess(daemonArguments(directory, node));
   const pid = readPidFile(nodePaths(directory, node).pidFile);
   const recorded = pid === null ? null : recognise(pid, wanted);
-  // A daemon that was started and killed around may have left no file: look for it.
+  // A daemon whose launcher was killed may have no pid file, so search for it.
   return recorded ?? findOwn({ ...wanted, program: 'node' })[0] ?? null;
 }
 
@@ -86,7 +86,7 @@ export async function refuseSecondStart(place: ClusterPlace, nodes: readonly Nod
   }
 }
 
-/** What to do about those that do not run beside one that does. */
+/** Advice for nodes that are down while another one runs. */
 function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
   const down = nodes.filter(({ name }) => findDaemon(place.directory, name) === null);
   if (down.length === 0) return '';
@@ -96,7 +96,7 @@ function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
 }
 
 /**
- * Stops the daemons of `nodes`, asking first and killing at last, with their QEMUs, and removes what they
+ * Stops the daemons of `nodes`, first gracefully and then by SIGKILL, with their QEMUs, and removes what they
  * leave in the file system. Errors: STOP_FAILED if a process outlives SIGKILL.
  */
 export async function stopDaemons(
@@ -146,8 +146,8 @@ export function findTapWatch(directory: string, node: string): ProcessId[] {
 }
 
 /**
- * What the cluster has in shared memory. A folder on which an operator has mounted a file system of its own stays, empty. What
- * somebody else has put in its place is left alone.
+ * Removes the cluster's shared memory. A folder on which an operator has mounted a file system is only
+ * emptied. Anything that another user has put in its place is left alone.
  */
 export function removeShared(cluster: string, say: Say): void {
   const directory = shmDirectory(cluster);
@@ -180,7 +180,7 @@ async function stopDaemon(
         waitMs += bounds.coreAtBootMs;
       }
     } catch (error) {
-      // One that has not come to listening yet is stopped without a word.
+      // A daemon that does not listen yet gets SIGTERM without a message.
       const { code } = asFalconError(error);
       if (code !== 'DAEMON_UNREACHABLE') say(`${node}: ${code}, sending SIGTERM`);
       signalProcess(daemon, 'SIGTERM');
@@ -218,7 +218,7 @@ export function usesNamespaces(config: ClusterConfig): boolean {
 
 /**
  * Makes or removes the hosts' network namespaces: `<root>/cluster/hosts/net <verb> <directory> <nodes>`.
- * Errors: START_FAILED, STOP_FAILED with what the script said last.
+ * Errors: START_FAILED, STOP_FAILED with the script's last output.
  */
 export async function runHostScript(
   root: string,
