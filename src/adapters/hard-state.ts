@@ -1,15 +1,16 @@
 /**
- * The file that holds (view, votedFor): what a replica has promised and must not forget.
+ * The file that holds (view, votedFor): the promises that must survive a restart.
  *
- * Two slots hold the same record. A write goes to the slot that does not hold the newest record, is forced, and
- * then goes to the other one and is forced again; so whenever a write has returned, both slots hold it. If one
- * slot is unreadable at a start, the other one is therefore always right: either the slot was torn by a crash,
- * and then nobody has heard of what was being written, or it decayed, and then the other one holds the same.
- * With one copy of the newest record, decay would be taken for a torn write and a vote would be forgotten.
+ * Two slots hold the same record. A write goes to the slot that is not known to hold the newest record, then
+ * to the other, with an fsync after each. So both slots hold it once the write has returned, and if one slot
+ * is unreadable at startup, the other is safe to use. Either a crash tore the slot, and no message has
+ * depended on that write, or the slot decayed, and the other holds the same record. With a single slot for
+ * the newest record, decay would look like a torn write, and a vote would be lost.
  *
  * Slot, little-endian, 512 bytes at 0 and at 4096:
- *   0 magic u32 | 4 CRC32C u32 of bytes 8 to 511 | 8 version u32 | 12 flags u32 (1: recovering) | 16 generation u64 |
- *   24 view u64 | 32 votedFor i32 (-1: nobody) | 36 length of cluster u16 | 38 length of node u16 | 40 cluster, node
+ *   0 magic u32 | 4 CRC32C u32 of bytes 8 to 511 | 8 version u32 | 12 flags u32 (1: recovering) |
+ *   16 generation u64 | 24 view u64 | 32 votedFor i32 (-1: none) | 36 length of cluster u16 |
+ *   38 length of node u16 | 40 cluster, node
  */
 import { dirname, join } from 'node:path';
 
@@ -47,14 +48,17 @@ export function hardStatePath(directory: string): string {
   return join(directory, fileName);
 }
 
-/** Of a member that takes the place of one whose promises are lost: it votes when it has fetched the log. */
+/**
+ * The state of a member that replaces one whose promises are lost. It votes only after it has fetched the
+ * log.
+ */
 export function readmittedState(view: View): HardState {
   return { view, votedFor: null, recovering: true };
 }
 
 /**
- * Makes the file of a node that has never promised anything (or of `state`), in a directory that exists. The file appears whole
- * or not at all. Throws CLUSTER_EXISTS if there is one, HARD_STATE_FAILED if it cannot be made.
+ * Atomically creates the file in an existing directory, with the initial state or `state`. Throws
+ * CLUSTER_EXISTS if the file exists, HARD_STATE_FAILED if it cannot be created.
  */
 export function createHardState(
   fileSystem: FileSystem,
@@ -189,7 +193,7 @@ export class HardStateFile implements HardStateStore {
     }
   }
 
-  /** The caller has each write on disk before it takes the next. A retry begins with the slot that may be torn. */
+  /** The caller must fsync each write before it takes the next. A retry begins with the slot that may be torn. */
   private *slotWrites(state: HardState): Generator<{ bytes: Uint8Array; offset: number }> {
     if (this.closed) throw new Error('it is closed');
     const bytes = encode({ generation: ++this.generation, identity: this.identity, state });

@@ -1,4 +1,4 @@
-/** What a host has that replicas live by, as far as an unhurried look can tell. */
+/** Inspects a host for the resources and settings that replicas depend on. */
 import { execFileSync } from 'node:child_process';
 import {
   accessSync,
@@ -36,7 +36,7 @@ import type { ConfiguredVm } from './qemu/qemu-version.js';
 export interface RdmaPort {
   readonly device: string;
   readonly port: number;
-  /** Kinds of addresses that it has, by the names of the kernel. */
+  /** Its GID types, by the kernel's names. */
   readonly gids: readonly string[];
 }
 
@@ -53,20 +53,20 @@ export interface HostFacts {
   readonly shmFreeBytes: number;
   /** Of the file system that the log is on. */
   readonly diskFreeBytes: number;
-  /** What the log and the disks there have taken already. */
+  /** The space that the log and the disk images already use there. */
   readonly diskUsedBytes: number;
-  /** Times that forcing 4 KiB to that disk took, in ms, sorted; none: nothing can be written there. */
+  /** The latencies of 4 KiB fsyncs on that disk, in ms, sorted; empty: it is not writable. */
   readonly forcesMs: readonly number[];
   readonly clockSource: string;
-  /** null: nobody here says. */
+  /** null: no time service reports it. */
   readonly clockSynchronised: boolean | null;
-  /** How much its own clock is off, in millionths, by its time service; null: that does not say. */
+  /** The clock's frequency error in ppm, according to the time service; null: not reported. */
   readonly clockDriftPpm: number | null;
-  /** The host's firewall looks at what its bridges pass on. */
+  /** The host's firewall filters bridged traffic. */
   readonly bridgeFiltered: boolean;
-  /** What it does with what passes through and no rule names; null: not known. */
+  /** Its policy for forwarded packets that match no rule; null: unknown. */
   readonly forwarding: 'accepted' | 'dropped' | null;
-  /** Rules for bridges drop what no other rule names, whatever the firewall looks at. */
+  /** Bridge rules drop frames that match no other rule, regardless of `bridgeFiltered`. */
   readonly bridgeDrops: boolean;
   /** It drops bridged packets that connection tracking finds invalid. Older releases omit it and the next two. */
   readonly dropsInvalid?: boolean;
@@ -76,7 +76,7 @@ export interface HostFacts {
   readonly stpDelays?: Readonly<Record<string, number>>;
   /** Those that are up. */
   readonly rdmaPorts: readonly RdmaPort[];
-  /** Size of a packet in bytes, by the name of the bridge. */
+  /** The MTU in bytes, by the name of the bridge. */
   readonly bridges: Readonly<Record<string, number>>;
   /** By interface. Older releases omit it. */
   readonly addresses?: Readonly<Record<string, readonly string[]>>;
@@ -91,7 +91,7 @@ export interface HostFacts {
   readonly unconfined?: Unconfined | null;
   /** Its swtpm is the system's, and not the package's. */
   readonly systemSwtpm?: boolean;
-  /** Since 1970, when the host looked. */
+  /** When the facts were collected, in ms since 1970. */
   readonly timeMs: number;
 }
 
@@ -100,8 +100,8 @@ const forces = 50;
 const forcedBytes = 4096;
 
 /**
- * `wanted`: on the disk that is measured, where there may be nothing yet; a file is written there for a moment.
- * `daemon`: the pid of the replica's, if it runs.
+ * `wanted`: a path on the disk to measure, which need not exist yet. A temporary file is written there.
+ * `daemon`: the pid of the replica's daemon, if it runs.
  */
 export function hostFacts(
   wanted: string,
@@ -183,7 +183,7 @@ export function existingPart(path: string): string {
   return existsSync(path) ? path : existingPart(dirname(path));
 }
 
-/** On the disk: files of guests have holes. */
+/** Allocated bytes, since guest images are sparse. */
 export function usedBytes(path: string): number {
   try {
     const found = lstatSync(path);
@@ -191,7 +191,7 @@ export function usedBytes(path: string): number {
     if (!found.isDirectory()) return own;
     return readdirSync(path).reduce((sum, name) => sum + usedBytes(join(path, name)), own);
   } catch {
-    // There is nothing yet, or the log has just let go of a segment.
+    // There is nothing yet, or the log has just released a segment.
     return 0;
   }
 }
@@ -224,18 +224,18 @@ function synchronised(): boolean | null {
 }
 
 function clockDrift(): number | null {
-  // Its eighth field is a frequency in millionths.
+  // Its eighth field is a frequency in ppm.
   const chrony = says('chronyc', '-c', 'tracking')?.split(',')[7];
   if (chrony !== undefined && chrony !== '') return Number(chrony);
   const systemd = says('timedatectl', 'show-timesync', '--property=Frequency', '--value');
-  // As the kernel has it: with 16 bits behind the point.
+  // In the kernel's format: fixed point with 16 fractional bits.
   return systemd === null || systemd === '' ? null : Number(systemd) / 65_536;
 }
 
-/** null: there is no firewall that can be asked. */
+/** null: no firewall tool is available. */
 function firewallRules(bridgeFiltered: boolean): (Verdicts & { readonly dropsInvalid: boolean }) | null {
   const listed = says('nft', '--json', 'list', 'ruleset');
-  // The older kind of tables is not in that list.
+  // That list omits the legacy iptables rules.
   const table = says('iptables', '-S');
   if (listed === null && table === null) return null;
   const { forwarded, bridged } = listed === null ? { forwarded: true, bridged: true } : verdictsOf(listed);
@@ -267,7 +267,7 @@ function rdmaPorts(): RdmaPort[] {
   );
 }
 
-/** Over Ethernet, replicas find each other by addresses of RoCE v2. */
+/** Over Ethernet, replicas need RoCE v2 GIDs. */
 function gidKinds(port: string): string[] {
   const types = join(port, 'gid_attrs/types');
   if (!existsSync(types)) return [];

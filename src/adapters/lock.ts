@@ -1,7 +1,7 @@
 /**
- * A lock that the kernel releases when its holder dies, however it dies. It is on a file, so it holds for whoever reaches
- * the same directory, from whatever container and by whatever path. The file stays: if it were removed, two processes
- * could lock two files of one name.
+ * A lock that the kernel releases when its holder dies. It is on a file, so it excludes every process that
+ * reaches the same directory, from any container and by any path. The file is never removed: otherwise two
+ * processes could lock two files of the same name.
  */
 import { closeSync, constants, fstatSync, openSync, statSync } from 'node:fs';
 import { constants as system } from 'node:os';
@@ -24,7 +24,7 @@ export function takeLock(path: string, { anyOwner = false } = {}): Lock | null {
   const { lockFile } = loadNative();
   const fd = openOwn(path, anyOwner);
   const errno = lockFile(fd);
-  // Somebody may have removed the file in between: what is locked then is a name that nobody else finds.
+  // If the file was removed meanwhile, the lock is on an inode that no other process can find.
   const found = errno === 0 && statSync(path, { throwIfNoEntry: false })?.ino === fstatSync(fd).ino;
   if (found) return held(fd);
   closeSync(fd);
@@ -42,7 +42,7 @@ function held(fd: number): Lock {
   };
 }
 
-/** Whoever owns the file could hold the lock for ever, and a link would lock a file that somebody else chose. */
+/** Another owner could hold the lock for ever, and a link would lock a file of another user's choice. */
 function openOwn(path: string, anyOwner: boolean): number {
   // A pipe in its place must not make us wait.
   const flags = constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;

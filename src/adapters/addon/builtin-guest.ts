@@ -6,8 +6,8 @@ import { FalconError } from '../../lib/errors.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 
 /**
- * It has no memory of its own and stands still when nothing is delivered, so a state transfer moves what the data
- * plane captures, and no pages.
+ * It has no guest memory and runs only on delivered input, so a state transfer moves no pages, only what the
+ * data plane captures.
  */
 export class BuiltinGuest implements GuestRunner {
   readonly pid = null;

@@ -1,4 +1,4 @@
-/** The data plane port over the addon: units and names change here, nothing else. */
+/** Implements the data plane port with the addon. It only converts units and names. */
 import type { NodeId } from '../../consensus/types.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 import { noBase } from '../../wire/view-table.js';
@@ -92,7 +92,7 @@ export interface PlaneCommands extends OfView, OfSession {
   repairRefuse: object;
 }
 
-/** What a data plane is reached through: a real replica, or one in a simulated world. */
+/** The handle of a data plane: a real replica, or a simulated one. */
 export interface NativeTarget {
   /** False: it is closed. */
   command<Name extends keyof PlaneCommands>(name: Name, fields: PlaneCommands[Name]): boolean;
@@ -347,7 +347,7 @@ function codeAndWhy(text: string): { code: string; why: string } {
   return space < 0 ? { code: text, why: '' } : { code: text.slice(0, space), why: text.slice(space + 1) };
 }
 
-/** Events of the addon in the port's words. Unknown ones are a broken build. */
+/** Converts an addon event to the port's type. An unknown event means a broken build. */
 export function convertEvent(event: NativeEvent): PlaneEvent {
   const text = (): string => Buffer.from(event.bytes ?? new Uint8Array()).toString('utf8');
   const { view, op, peer } = event;
@@ -439,7 +439,7 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
   const { op } = event;
   switch (event.type) {
     case 'transfer-opened': {
-      // The target's memory stands behind the inbox: two grants, the first with its length in front.
+      // Two grants: the inbox, prefixed with its length, and then the target's memory.
       const bytes = event.bytes ?? new Uint8Array();
       const length = Buffer.from(bytes).readUInt16LE(0);
       const [inbox, ram] = [bytes.slice(2, 2 + length), bytes.slice(2 + length)];

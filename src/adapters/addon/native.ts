@@ -1,4 +1,4 @@
-/** The addon's one declaration file: what native/addon exports, as it is. Times are nanoseconds. */
+/** The only declaration of what native/addon exports. Times are in nanoseconds. */
 import { createRequire } from 'node:module';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ export interface NativeEvent {
 }
 
 export interface NativeLoad {
-  /** As startLoad was given it. */
+  /** The value passed to `startLoad`. */
   readonly number: number;
   readonly done: boolean;
   readonly leadershipLost: boolean;
@@ -39,14 +39,14 @@ export interface NativeLoad {
   readonly maxNs: number;
 }
 
-/** Output of the application on `port`: `bytes` behind each `start` are not compared. */
+/** Output of the application on `port`: `bytes` after each `start` are not compared. */
 export interface NativeMask {
   readonly port: number;
   readonly start: Uint8Array;
   readonly bytes: number;
 }
 
-/** For replicas whose output nobody compares. */
+/** Options for a replica whose output is not compared. */
 export const uncomparedOutput = {
   synchronised: false,
   outputQueueBytes: 4096,
@@ -56,7 +56,7 @@ export const uncomparedOutput = {
   outputMasks: [],
 } as const satisfies Partial<NativePlaneOptions>;
 
-/** Totals and gauges; those of a part are one level down. */
+/** Totals and gauges. A component's counters are nested under its name. */
 export type NativeCounters = Record<string, number | Record<string, number>>;
 
 export interface NativePlaneOptions {
@@ -64,7 +64,10 @@ export interface NativePlaneOptions {
   /** From the hard state: nothing below it is accepted. */
   readonly promisedView: number;
   readonly members: number;
-  /** Further ids that rings are kept for. Their sum with `members` must be the same on all members. */
+  /**
+   * The number of further member ids with reserved rings. Its sum with `members` must be equal on all
+   * members.
+   */
   readonly spareMembers?: number;
   readonly force: boolean;
   readonly logBytes: number;
@@ -81,29 +84,29 @@ export interface NativePlaneOptions {
     readonly intervalNs: number;
     readonly hostAddresses: readonly Uint8Array[];
   };
-  /** Output waits until another guest has the state that it tells of. */
+  /** Output is held until another guest has the state that produced it. */
   readonly synchronised: boolean;
-  /** By number (src/lib/release-mode.ts): for all ports, and ports with others, each followed by its own. */
+  /** Codes of src/lib/release-mode.ts: the default mode, and pairs of a port and its own mode. */
   readonly release?: number;
   readonly releaseOfPorts?: readonly number[];
-  /** How often the log on disk is looked at for what may go; a second if it is not said. */
+  /** How often the log on disk is checked for segments to release. Default: one second. */
   readonly releaseNs?: number;
-  /** The checkpoint stream, as PlaneOptions has it. Without a ring this replica takes no part. */
+  /** The checkpoint stream, as in PlaneOptions. Without a ring this replica takes no part. */
   readonly streamRingBytes?: number;
   readonly streamLateNs?: number;
   readonly resyncAfterNs?: number;
   readonly repairAfterNs?: number;
   readonly streamStuckNs?: number;
   readonly streamAnchorNs?: number;
-  /** Below 2^48, random: nobody outside may choose where a table keeps its flow. */
+  /** Random and below 2^48, so that a client cannot choose the hash bucket of its flow. */
   readonly hashSeed: number;
-  /** Open connections, and a quarter as many that are being opened; 4096 if it is not said. */
+  /** The limit of open connections. A quarter as many may be opening. Default: 4096. */
   readonly flowsMax?: number;
   /** No connection gets a flow, unless its port has `immediate` output. */
   readonly passesAll?: boolean;
   /** A primary's input may reach its guest without a log entry. */
   readonly bypassesLog?: boolean;
-  /** Of the guest's service whose silence is noticed; none if it is not said. */
+  /** The port of the service that is watched for silence. Default: none. */
   readonly watchedPort?: number;
   readonly outputQueueBytes: number;
   readonly outputCompareEvery: number;
@@ -113,9 +116,9 @@ export interface NativePlaneOptions {
   readonly vmMac: Uint8Array;
   /** IPv4 address, 4 bytes, or empty. */
   readonly vmAddress: Uint8Array;
-  /** The same of the VM's other network cards. */
+  /** The same for the VM's other NICs. */
   readonly moreCards?: readonly { readonly mac: Uint8Array; readonly address: Uint8Array }[];
-  /** All that the guest may use on its network, as text; any, if there is none. */
+  /** The source addresses that the guest may use, as text. Absent or empty: any. */
   readonly vmAddresses?: readonly string[];
 }
 
@@ -180,7 +183,7 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly fabricAddress: string;
   /** tcp: the caller listens there, and passes streams to `takeStream`. Absent: the fabric listens on any port. */
   readonly fabricPort?: number;
-  /** tcp: what peers say to each other cannot be read on the way. */
+  /** tcp: traffic between peers is encrypted. */
   readonly fabricEncrypts: boolean;
   /** null: another fabric. */
   readonly verbs: NativeVerbsOptions | null;
@@ -189,17 +192,20 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly vm: boolean;
   readonly builtin: boolean;
   readonly vmSocket: string;
-  /** One for each network card of the VM; none: frames come from tests only. */
+  /** One for each NIC of the VM. Empty: only tests inject frames. */
   readonly taps: readonly string[];
-  /** The descriptors by which the last daemon's QEMU has them open. These and the next stay the caller's. */
+  /**
+   * The descriptors of the taps that the previous daemon's QEMU has open. The caller keeps these and
+   * `flowRecord`.
+   */
   readonly openTaps?: readonly number[];
   /** A file for the connections that need this process (native/vm/flows/state/flow_record.h). It is empty, or the last daemon's. */
   readonly flowRecord?: number;
   /** The taps have a virtio-net header, so that one write can carry many segments. Not with `builtin`. */
   readonly tapGso?: boolean;
-  /** What the taps carry at least, in bytes; 0: as they are. */
+  /** The minimum MTU of the taps, in bytes; 0: unchanged. */
   readonly mtu: number;
-  /** The most that one checkpoint carries. */
+  /** The page budget of one checkpoint. */
   readonly stagedPages?: number;
   readonly overshootPages?: number;
   /** Video memory that a device state may hold beyond the usual limit. */
@@ -238,7 +244,10 @@ export interface NativeReplica {
   outputs(): OutputApplication[];
   load(): NativeLoad;
   recovered(): NativeRecovered;
-  /** Whole entries of the recovered log from an op on, some of them at a time; none at its end. Before `start`. Throws WAL_READ. */
+  /**
+   * A batch of complete entries of the recovered log, from op `from`; empty at its end. Call it before
+   * `start`. Throws WAL_READ.
+   */
   readLog(from: number): Uint8Array;
   descriptor(): Uint8Array;
   /** With `verbs`: for peers that use `tcp` instead. */
@@ -249,7 +258,7 @@ export interface NativeReplica {
   link(): NativeLink | null;
   /** In the order of `taps`. */
   tapFds(): number[];
-  /** Attaches to the taps that were deleted and made anew. Returns how many. */
+  /** Attaches to the taps that were deleted and recreated. Returns how many. */
   restoreTaps(): number;
   /** The addresses that the guest has newly sent from, as IPv6 or mapped IPv4. */
   takeSourceAddresses(): Uint8Array[];
@@ -280,7 +289,7 @@ export interface NativeAddon {
     what: { readonly log: string; readonly trace: string; readonly links: boolean },
     tell: (source: string, text: string) => void,
   ) => NativeHostWatcher;
-  /** A memory error of the host that hits this process is told on standard error before it ends. */
+  /** Prints a hardware memory error that hits this process to standard error, before the process dies. */
   handleMemoryErrors(): void;
   readonly Replica: new (options: NativeReplicaOptions) => NativeReplica;
   readonly RdmaProbe: new (options: NativeVerbsOptions, self: number, bytes: number) => NativeRdmaProbe;
@@ -289,7 +298,7 @@ export interface NativeAddon {
   readonly monotonicNs: () => number;
   /** For the calling thread; false: not permitted. */
   readonly makeRealtime: () => boolean;
-  /** With all processes that pass the same file: 0, or the number of the system's error. */
+  /** Shares the realtime budget with all processes that pass the same file. Returns 0 or an errno. */
   readonly shareRealtimeBudget: (fd: number) => number;
   /** For a tmpfs file, in all processes that map it. native/os/numa.h has the reason. */
   readonly exemptFromNumaBalancing: (fd: number, bytes: number) => void;
@@ -310,9 +319,9 @@ export interface NativeAddon {
   readonly netfilterSocket: () => number;
   /** What memfds may take: the available memory, less a reserve for the host. */
   readonly spareMemoryBytes: () => number;
-  /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */
+  /** Locks an open file exclusively until it is closed. Returns 0 or an errno. */
   readonly lockFile: (fd: number) => number;
-  /** What is written to the descriptor `to` goes to the open file `from`: 0, or the number of the system's error. */
+  /** Redirects writes on the descriptor `to` to the open file `from`. Returns 0 or an errno. */
   readonly redirect: (from: number, to: number) => number;
 }
 

@@ -80,7 +80,7 @@ export function timeOf(ns: number): number | null {
   return ns > 0 ? ns / nsPerMs : null;
 }
 
-/** What a progress call has filled. */
+/** Decodes the array that the addon's `progress` has written. */
 export function readProgress(numbers: Float64Array): PlaneProgress {
   const of = (index: number): number => numbers[index] ?? 0;
   const acked: (number | null)[] = [];

@@ -1,4 +1,4 @@
-/** What the bootstrap is given, and what it reports. */
+/** The options of the bootstrap, and what it reports. */
 import type { ShapeOffer } from '../../guest/shape.js';
 import type { CpuReport } from '../../lib/cpu.js';
 import type { ErrorCode } from '../../lib/errors.js';
@@ -14,7 +14,7 @@ export interface BootstrapMember {
   readonly fallbacks?: readonly string[] | undefined;
   readonly port: number;
   readonly isWitness?: boolean;
-  /** Grows when another host takes the member's place: an earlier one is refused. */
+  /** Incremented when another host replaces the member. Lower incarnations are refused. */
   readonly incarnation: number;
 }
 
@@ -47,7 +47,7 @@ export interface RdmaOptions {
 
 export interface BootstrapOptions {
   readonly cluster: string;
-  /** Shared by all members; who has it may join. */
+  /** Shared by all members. Any host that has it may join. */
   readonly secret: Uint8Array;
   /** While the secret is being replaced. */
   readonly alsoAccepted?: readonly Uint8Array[];
@@ -60,15 +60,16 @@ export interface BootstrapOptions {
   isBusy?(peer: number): boolean;
   /** The peer answers on another path than the one in use, and is about to be connected over that. */
   onRerouting?(peer: number): void;
-  /** What else must be the same on all members; who they are and the fabric always must. */
+  /** The settings that must be equal on all members, besides the membership and the fabric. */
   readonly terms: () => Terms;
   /** Exchanged in the hellos. No member is refused for its CPU. */
   readonly cpus?: { readonly own: CpuReport | null; met(peer: number, cpu: CpuReport | null): void };
   /** Lets a member that is refused for the VM's shape learn the present one. */
   readonly shapes?: { offer(): ShapeOffer | null; offered(offer: ShapeOffer): void };
   /**
-   * Members are let in only if they have the same version of it. `own`: null until the first change. `met`: a peer has
-   * this one, which may be newer; adopting it calls `setMembers`. `excluded`: hosts that a recovery has left out.
+   * Members connect only if their membership versions are equal. `own`: null until the first change. `met`:
+   * reports a peer's membership, which may be newer; adopting it calls `setMembers`. `excluded`: hosts that a
+   * recovery has excluded.
    */
   readonly membership?: {
     own(): Membership | null;
@@ -80,27 +81,30 @@ export interface BootstrapOptions {
     get(member: BootstrapMember): Pick<BootstrapMember, 'address' | 'port'> | null;
     set(member: BootstrapMember): void;
   };
-  /** The versions of the protocol in which this member can go on. */
+  /** The protocol versions that this member supports. */
   readonly versions: () => Range;
-  /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
+  /**
+   * How peers reach this replica's memory. It is read for each hello, since it may change with each
+   * connection.
+   */
   readonly descriptor: () => Uint8Array;
-  /** Resolves when it is on disk that an earlier incarnation of this member is let in no more. */
+  /** Resolves once it is durable that earlier incarnations of this member are refused. */
   remember(member: BootstrapMember): Promise<void>;
   /** A connection for the `tcp` fabric, of which `head` has been read. `fd` is closed when this returns. */
   takeStream?(fd: number, head: Uint8Array): void;
-  /** What the peer has given to `send`. */
+  /** A message that the peer has passed to `send`. */
   onUrgent?(peer: number, message: Uint8Array): void;
-  /** A new connection is to be made, whatever was there before. */
+  /** A new fabric connection must replace any existing one. */
   onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array, route: Route): void;
-  /** The peer is met again, and both sides have the same connection of the fabric still. */
+  /** The peer has reconnected, and both sides still have the same fabric connection. */
   onPeerBack(peer: number): void;
-  /** The bootstrap's connection has ended, which says nothing of the fabric's. */
+  /** The control connection has closed. The fabric connection may still work. */
   onPeerDown(peer: number): void;
-  /** Another host has taken the peer's place: the one before must not be listened to any more. */
+  /** Another host has replaced the peer. Nothing may be accepted from the old one any more. */
   onPeerReplaced(peer: number): void;
-  /** Something that an operator should see; rate-limited by the bootstrap. */
+  /** A refusal to show to the operator. The bootstrap limits their rate. */
   onRefused(code: RefusalCode, text: string): void;
-  /** The same of a member, each time: it lives. */
+  /** Called for every refusal of a member, which proves that the member is alive. */
   onMemberRefused?(member: number, code: RefusalCode, text: string): void;
 }
 
@@ -114,7 +118,7 @@ export type RefusalCode = Extract<
   | 'MEMBER_REMOVED'
 >;
 
-/** Why a member was not let in when it was there last. It lives: a refused member is not a dead one. */
+/** Why a member's last connection was refused. A refused member is alive, and must not count as dead. */
 export interface Refusal {
   readonly code: RefusalCode;
   readonly text: string;
@@ -122,13 +126,13 @@ export interface Refusal {
   readonly at: number;
 }
 
-/** Connections refused since the start, by why. */
+/** Connections refused since the start, by reason. */
 export interface Refusals {
   /** The TLS handshake failed: no secret, another one, or no TLS at all. */
   readonly secret: number;
   readonly version: number;
   readonly other: number;
-  /** Left before they had said a hello: by themselves, out of time, over the rate limit, or to make room for newer ones. */
+  /** Closed before their hello: by the peer, by a timeout, by the rate limit, or to make room for newer ones. */
   readonly unfinished: number;
 }
 

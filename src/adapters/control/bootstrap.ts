@@ -1,15 +1,19 @@
 /**
- * The bootstrap: how two replicas find each other before they can write into each other's memory.
+ * The bootstrap: the control connection through which two replicas connect their fabrics.
  *
- * One TLS-PSK connection per pair of members, keyed by the cluster secret, dialled by the one with the higher
- * index. Both say hello (who they are, how their memory is reached, what they are set to, a nonce); the two nonces
- * name the incarnation of the connection, the same on both sides. Everything else crosses the fabric.
- * The connection stays open as the side channel for heartbeats and votes, and because its end is the quickest hint that the peer
- * is gone; a hint only, since the fabric tells who lives. When both still have the same connection of the fabric, they keep it.
+ * Each pair of members has one TLS-PSK connection, keyed by the cluster secret and dialled by the higher
+ * index. Both send a hello with their identity, fabric descriptor, settings and a nonce. The two nonces
+ * identify the incarnation of the connection on both sides. Replication then uses the fabric.
  *
- * routes.ts chooses the path that is dialled, and the fabric on it. A pair moves to another path by meeting again there.
+ * The control connection stays open as the side channel for heartbeats and votes. Its loss is also the
+ * earliest hint that the peer has failed, but only the fabric decides that. If both members still have the
+ * same fabric connection when they reconnect, they keep it.
  *
- * A member is let in only if all that safety rests on is the same on both sides. Both compare, and both say why not.
+ * routes.ts chooses the path to dial, and the fabric on it. A pair changes its path by reconnecting on the
+ * new one.
+ *
+ * A member is admitted only if all settings that safety rests on are equal. Both sides compare them, and
+ * report a difference.
  */
 import { createHash, randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
@@ -42,7 +46,7 @@ interface Redial {
   /** Of the last dial. */
   socket: TLSSocket | null;
   delayMs: number;
-  /** performance.now() of the hello of the connection that is, or was last; null: none since the last dial. */
+  /** performance.now() at the hello of the current or last connection; null: none since the last dial. */
   metAt: number | null;
   /** Dials since the last hello. */
   tries: number;
@@ -54,7 +58,7 @@ const nowhere = { incarnation: 0, address: '0.0.0.0', port: 0 } as const;
 
 export class Bootstrap {
   readonly refused: { -readonly [Key in keyof Refusals]: number } = { ...noRefusals };
-  /** By member, those that were refused when they were met last. */
+  /** By member: the refusal of its last connection, if any. */
   readonly refusals = new Map<number, Refusal>();
   readonly routes: Routes;
   private readonly options: BootstrapOptions;
@@ -63,7 +67,7 @@ export class Bootstrap {
   private readonly tls: TlsServer;
   private readonly port: MemberPort;
   private readonly open = new Set<Socket>();
-  /** By member: the newest version of the protocol that it knows. */
+  /** By member: the newest protocol version that it supports. */
   private readonly speaks = new Map<number, number>();
   private readonly strangers = new Strangers({
     isMemberAddress: (address) => this.isMemberAddress(address),
@@ -73,7 +77,7 @@ export class Bootstrap {
   private readonly members: Map<number, BootstrapMember>;
   /** The first is the one to dial with. */
   private secrets: readonly Uint8Array[];
-  /** By member: the connection of the fabric that was made last, unless it has been reset since. */
+  /** By member: the last fabric connection, unless it has been reset since. */
   private readonly standing = new Map<number, Uint8Array>();
   private visits: NodeJS.Timeout | undefined;
   private closed = false;
@@ -122,7 +126,7 @@ export class Bootstrap {
       this.routes.responder.take(socket);
     });
     this.tls.on('tlsClientError', (error, socket) => {
-      // Whoever just left is counted when its connection closes.
+      // A peer that merely disconnected is counted when its connection closes.
       if (!isTlsError(error)) return;
       this.strangers.markRefused(socket);
       this.refuse('SECRET_WRONG', `${messageOf(error)} (from ${socket.remoteAddress ?? 'nowhere'})`);
@@ -143,7 +147,7 @@ export class Bootstrap {
     return bootstrap;
   }
 
-  /** Connections that have not said a right hello; never more than bounds.bootstrapConnectionsMax. */
+  /** Connections without a valid hello so far. At most bounds.bootstrapConnectionsMax. */
   get strangersNow(): number {
     return this.strangers.size;
   }
@@ -165,13 +169,13 @@ export class Bootstrap {
     return this.port.listen([this.options.self.address, ...fallbacks]);
   }
 
-  /** The fabric's connection to a peer is of no use any more: they meet again, and make a new one. */
+  /** Discards the fabric connection to a peer. The pair reconnects and creates a new one. */
   reset(peer: number): void {
     this.standing.delete(peer);
     this.links.get(peer)?.destroy();
   }
 
-  /** Another host has taken a member's place. The one before is let in no more. The caller has stored that. */
+  /** Another host has replaced a member, and the old one is refused from now on. The caller has stored that. */
   replace(member: BootstrapMember): void {
     const before = this.members.get(member.index);
     if (before === undefined || member.incarnation <= before.incarnation) return;
@@ -234,7 +238,7 @@ export class Bootstrap {
       if (index < this.options.self.index && !this.redials.has(index)) this.dial(index);
   }
 
-  /** Again and again, while a member has this index. Another host may have taken its place meanwhile. */
+  /** Redials for as long as a member has this index. Another host may replace it meanwhile. */
   private dial(index: number): void {
     const member = this.members.get(index);
     if (member === undefined) this.redials.delete(index);
@@ -252,7 +256,7 @@ export class Bootstrap {
       this.options.lastMet?.set({ ...place, address });
     });
     socket.once('error', (error: Error) => {
-      // Not reached is no news; an alert of the other side is.
+      // An unreachable peer is not reported, but a TLS alert from it is.
       if (!isTlsError(error)) return;
       this.noteRefusal(member.index, 'SECRET_WRONG', messageOf(error));
       this.refuse('SECRET_WRONG', `${messageOf(error)} (from ${member.name} at ${member.address})`);
@@ -261,7 +265,7 @@ export class Bootstrap {
       if (state.socket !== socket) return;
       if (state.metAt === null) this.routes.notReached(index);
       const link = this.links.get(index);
-      // A move has failed, and the earlier connection goes on. Its own listener redials.
+      // A move has failed, and the earlier connection stays in use. Its own listener redials.
       if (link !== undefined && link !== socket) state.socket = link;
       else this.redial(member);
     });
@@ -308,7 +312,7 @@ export class Bootstrap {
     return socket;
   }
 
-  /** Soon after a connection that lasted; one that breaks as soon as it is made is not made again without end. */
+  /** Redials soon after a stable connection, and backs off if connections break at once. */
   private redial(member: BootstrapMember): void {
     const state = this.redialOf(member.index);
     if (this.closed) return;
@@ -335,7 +339,10 @@ export class Bootstrap {
     return made;
   }
 
-  /** Says hello and waits for the other's. `expected`: the index that was dialled; null: whoever came. */
+  /**
+   * Sends the hello and waits for the peer's. `expected`: the index that was dialled; null: an inbound
+   * connection.
+   */
   private greet(socket: TLSSocket, expected: number | null, path: Path | null): void {
     socket.setNoDelay(true);
     socket.setKeepAlive(true, bounds.bootstrapKeepAliveMs);
@@ -403,13 +410,13 @@ export class Bootstrap {
     };
   }
 
-  /** The version in which this cluster writes: see spokenByAll. */
+  /** The protocol version that this cluster writes: see spokenByAll. */
   get spoken(): number {
     const others = [...this.members.keys()].filter((index) => index !== this.options.self.index);
     return spokenByAll(others.map((index) => this.versionOf(index)));
   }
 
-  /** The newest version of the protocol that a member knows; null: it has not said yet. */
+  /** The newest protocol version that a member supports; null: not reported yet. */
   versionOf(member: number): number | null {
     return this.speaks.get(member) ?? null;
   }
@@ -426,7 +433,7 @@ export class Bootstrap {
     const versions = [said.membership, this.options.membership?.own()].map((own) => own ?? firstVersion);
     if (versions.some((own) => compareVersions(own, hello.membership ?? firstVersion) !== 0))
       return void this.reconcile(socket, expected, hello);
-    // Who was dialled must answer; who comes must be one that dials.
+    // The dialled member must be the one that answers. An inbound peer must have a higher index.
     const right = expected === null ? hello.node > self.index : hello.node === expected;
     const difference = firstDifference(this.terms, hello.terms);
     if (difference !== null) {
@@ -441,7 +448,7 @@ export class Bootstrap {
     const replaced = this.whoWasReplaced(member, hello);
     if (replaced !== null) return this.drop(socket, hello.node, 'MEMBER_REPLACED', replaced);
     const kept = said.standing[hello.node] ?? noConnection;
-    // Lost while the hellos crossed: the peer cannot know, so both begin again.
+    // The fabric connection was lost while the hellos crossed. The peer cannot know, so both start over.
     if (kept.length > 0 && !sameBytes(kept, this.standing.get(hello.node))) return void socket.destroy();
     const replacements = this.replacementsIn(hello);
     if (replacements.length > 0) return void this.learn(socket, hello.node, replacements);
@@ -458,7 +465,7 @@ export class Bootstrap {
     this.options.onPeerUp(hello.node, connection, route.descriptor, route);
   }
 
-  /** The one that lags adopts the other's membership, and they meet again. A removed member cannot. */
+  /** The member that lags adopts the other's membership, and they reconnect. A removed member cannot. */
   private async reconcile(socket: TLSSocket, expected: number | null, hello: Hello): Promise<void> {
     const { membership, self } = this.options;
     const theirs = hello.membership ?? null;
@@ -477,7 +484,7 @@ export class Bootstrap {
     else hangUp(socket);
   }
 
-  /** One of the two is a host whose place another one has taken; null: neither is. */
+  /** Explains which of the two hosts has been replaced; null: neither. */
   private whoWasReplaced(member: BootstrapMember, hello: Hello): string | null {
     const { self } = this.options;
     const text = (name: string, before: number, now: number): string =>
@@ -497,7 +504,7 @@ export class Bootstrap {
       .map((member) => ({ ...member, ...places[member.index], fallbacks: [] }));
   }
 
-  /** Whom the peer knows to be replaced is let in here no more either. The two meet again when that is stored. */
+  /** Adopts the replacements that the peer knows of. The two reconnect once those are stored. */
   private async learn(
     socket: TLSSocket,
     peer: number,
@@ -537,7 +544,7 @@ export class Bootstrap {
     this.drop(socket, member, 'VERSION_MISMATCH', text);
   }
 
-  /** `member`: whom it is about; null: nobody knows. */
+  /** `member`: the refused member; null: unknown. */
   private drop(socket: TLSSocket, member: number | null, code: RefusalCode, text: string): void {
     this.strangers.markRefused(socket);
     if (member !== null) this.noteRefusal(member, code, text);
@@ -561,7 +568,7 @@ export class Bootstrap {
   }
 }
 
-/** The other side finds out for itself, by a hello that may still be on its way out. */
+/** Closes gracefully. The peer detects the refusal itself, from our hello, which may still be unsent. */
 function hangUp(socket: TLSSocket): void {
   socket.removeAllListeners('data');
   socket.resume();
@@ -570,7 +577,7 @@ function hangUp(socket: TLSSocket): void {
   socket.destroySoon();
 }
 
-/** The connection of the fabric, by both hellos: the same on both sides, and never the same again. */
+/** Derives the fabric connection's id from both hellos. It is equal on both sides, and never repeats. */
 function nameOf(one: Hello, other: Hello): Uint8Array {
   const [low, high] = one.node < other.node ? [one, other] : [other, one];
   const digest = createHash('sha256').update(low.nonce).update(high.nonce).digest();

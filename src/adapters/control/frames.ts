@@ -1,4 +1,4 @@
-/** Messages on a bootstrap connection: each has its length in front, as 32 bits, little-endian. */
+/** The framing of the control connection: each message is prefixed with its length, as a little-endian u32. */
 import { bounds } from '../../lib/bounds.js';
 
 const lengthBytes = 4;
@@ -16,7 +16,7 @@ export class FrameReader {
     return this.received.length === 0;
   }
 
-  /** The announced length of the next message if it is more than a member sends; else null. */
+  /** The announced length of the next message if it exceeds the limit; else null. */
   get excess(): number | null {
     return this.length !== null && this.length > bounds.bootstrapHelloMaxBytes ? this.length : null;
   }

@@ -1,8 +1,9 @@
 /**
- * What two members say to each other before anything else, and how what they say is compared.
+ * The hello, the first message between two members, and the comparison of their settings.
  *
- * The versions that the sender speaks come first and last. Two members go on in the newest that both speak, so every version reads
- * a hello of the next ones: what is added comes behind what `about` has.
+ * The sender's protocol versions come first and last. Two members use the newest version that both support,
+ * so every version must be able to read a later one's hello: new fields are only appended, after those of
+ * `about`.
  */
 import { isIP } from 'node:net';
 
@@ -26,9 +27,9 @@ export const connectionBytes = 8;
 /** Settings that must be the same on all members, by their path in the configuration. */
 export type Terms = Readonly<Record<string, string>>;
 
-/** Where a member is, as far as somebody knows. */
+/** A member's location, as last known to the sender. */
 export interface Place {
-  /** Grows when another host takes the member's place. */
+  /** Incremented when another host replaces the member. */
   readonly incarnation: number;
   readonly address: string;
   readonly port: number;
@@ -40,7 +41,7 @@ export interface RouteOffer {
   readonly path: Path | null;
   /** With `verbs`: how its memory is reached over `tcp` instead. */
   readonly tcp: Uint8Array | null;
-  /** As bits: the members with which it does not use RDMA now. */
+  /** A bit mask of the members with which it does not use RDMA now. */
   readonly noRdma: number;
 }
 
@@ -56,7 +57,7 @@ export interface Hello {
   readonly terms: Terms;
   /** By member: the newest that the sender knows. */
   readonly places: readonly Place[];
-  /** By member: the connection of the fabric that the sender has and goes on using; empty: none. */
+  /** By member: the fabric connection that the sender has and wants to keep; empty: none. */
   readonly standing: readonly Uint8Array[];
   /** The vCPU that the sender's host provides. Absent or null: it reports none. */
   readonly cpu?: CpuReport | null;
@@ -68,12 +69,12 @@ export interface Hello {
   readonly route?: RouteOffer;
 }
 
-/** A hello that came: `speaks` is the newest version that its sender knows. */
+/** A received hello. `speaks`: the newest version that its sender supports. */
 export interface HeardHello extends Hello {
   readonly speaks: number;
 }
 
-/** A hello of versions that this member does not speak: nothing else of it can be relied on. `node`: null if it does not say which. */
+/** A hello with no version in common, whose other fields cannot be trusted. `node`: null if it is unreadable. */
 export interface ForeignHello {
   readonly versions: Range;
   readonly node: number | null;
@@ -96,17 +97,17 @@ export function firstDifference(ours: Terms, theirs: Terms): Difference | null {
   return null;
 }
 
-/** A number that is changing: all from one to the other is fine with whoever says so. */
+/** A number that is being changed: the sender accepts any value in the range. */
 export function span(least: number, most: number): string {
   return `${least} to ${most}`;
 }
 
-/** A word that is changing: both are fine with whoever says so. */
+/** A name that is being changed: the sender accepts both. */
 export function either(one: string, other: string): string {
   return one === other ? one : `${one} or ${other}`;
 }
 
-/** Two settings, of which one at least is changing, with something in common. */
+/** Whether two settings overlap, when at least one of them is being changed. */
 function meet(one: string, other: string): boolean {
   const words = other.split(' or ');
   if (one.split(' or ').some((word) => words.includes(word))) return true;
@@ -123,7 +124,7 @@ function valueOf(terms: Terms, field: string): string {
   return Object.hasOwn(terms, field) ? (terms[field] ?? absent) : absent;
 }
 
-/** `versions`: those that the sender can go on in. */
+/** `versions`: those that the sender supports. */
 export function encodeHello(hello: Hello, versions: Range = formats.protocol): Uint8Array {
   const { cluster, node, name, fabric, nonce, incarnation } = hello;
   const about = pack([
@@ -140,7 +141,7 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }
 
-/** null: it is no hello. `ours`: the versions that this member can go on in. */
+/** null: malformed. `ours`: the versions that this member supports. */
 export function parseHello(
   body: Uint8Array,
   ours: Range = formats.protocol,

@@ -1,4 +1,7 @@
-/** A member's one TCP port, on each of its addresses. The first bytes of a connection tell whether it is for the bootstrap or for the `tcp` fabric. */
+/**
+ * A member's one TCP port, on each of its addresses. The first bytes of a connection determine whether it is
+ * for the bootstrap or for the `tcp` fabric.
+ */
 import { createServer } from 'node:net';
 import type { Server, Socket } from 'node:net';
 

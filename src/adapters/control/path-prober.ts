@@ -54,7 +54,7 @@ export class PathProber {
     this.stepIn(0);
   }
 
-  /** No connection was made over `current`, and the one over `inUse` goes on. */
+  /** No connection was made over `current`, and the one over `inUse` stays in use. */
   stay(inUse: number): void {
     if (inUse === this.current) return;
     this.disconnect(this.current);

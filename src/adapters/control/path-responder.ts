@@ -8,7 +8,7 @@ import type { Probe, ProbedPath } from './probe-messages.js';
 
 export class PathResponder {
   private readonly rerouting: (peer: number) => void;
-  /** With the member that probes over each; null: it has not said yet. */
+  /** Each socket, with the member that probes over it; null: not identified yet. */
   private readonly sockets = new Map<TLSSocket, number | null>();
   private readonly newest = new Map<number, { readonly probe: Probe; readonly at: number }>();
   private readonly suspectedAt = new Map<number, number>();
@@ -40,7 +40,7 @@ export class PathResponder {
     return isRecent ? newest.probe.paths.map(reversed) : [];
   }
 
-  /** The peer may still hear this member, and not know that a direction has failed. */
+  /** The peer may still receive from this member, and not know that the other direction has failed. */
   suspect(peer: number): void {
     const now = performance.now();
     if (now - (this.suspectedAt.get(peer) ?? -Infinity) < bounds.pathSuspicionMs / 4) return;

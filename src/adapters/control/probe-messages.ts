@@ -22,12 +22,12 @@ export interface Probe {
 /** The `sentAt` of a probe, as its answer; or that the peer misses the prober on the fabric. */
 export type Reply = number | 'silent';
 
-/** Nothing queues up behind a path that takes no more. */
+/** Drops the message if the path is congested, so that no queue builds up. */
 export function sendOnPath(socket: TLSSocket, message: Probe | Reply): void {
   if (socket.writableLength === 0) socket.write(framed(pack(message)));
 }
 
-/** Anything else than a `Message` ends the connection. */
+/** Anything but a `Message` closes the connection. */
 export function readFromPath<Message>(
   socket: TLSSocket,
   isMessage: (value: unknown) => value is Message,

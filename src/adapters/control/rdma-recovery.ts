@@ -51,7 +51,7 @@ export class RdmaRecovery {
     this.ports = ports;
   }
 
-  /** As bits: the members with which this one does not use RDMA now. */
+  /** A bit mask of the members with which this one does not use RDMA now. */
   get refused(): number {
     if (!this.options.isUp()) return 2 ** bounds.nodesMax - 1;
     return [...this.pairs].reduce((bits, [peer, { isRefused }]) => bits | (Number(isRefused) << peer), 0);
@@ -61,7 +61,7 @@ export class RdmaRecovery {
     return this.pairOf(peer).passesSince !== null;
   }
 
-  /** The connection over RDMA has broken, and the peer may be well. */
+  /** The connection over RDMA has broken, and the peer may still be alive. */
   failed(peer: number): void {
     const pair = this.pairOf(peer);
     if (!pair.isRefused) pair.holdDown.failed(performance.now());

@@ -75,7 +75,7 @@ export class Routes {
     return { path, tcp: this.options.rdma?.tcpDescriptor() ?? null, noRdma: this.rdma?.refused ?? 0 };
   }
 
-  /** Both members come to the same one. */
+  /** Both members compute the same route from the two hellos. */
   agree(said: Hello, heard: Hello): Route {
     const path = said.route?.path ?? (heard.route?.path ? reversed(heard.route.path) : null);
     const { fabric } = this.options;
@@ -125,7 +125,7 @@ export class Routes {
     else this.probers.get(peer)?.suspect();
   }
 
-  /** The preferred path first. `isUp`: the peer is heard on the fabric. */
+  /** The preferred path first. `isUp`: the peer is reachable on the fabric. */
   statusOf(peer: number, isUp: boolean): PathStatus[] {
     const paths = this.pairs.get(peer)?.paths ?? [];
     const probed = this.probers.get(peer)?.states ?? this.responder.statesOf(peer);

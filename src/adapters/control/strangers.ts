@@ -23,7 +23,7 @@ interface Stranger {
   readonly socket: Socket;
   readonly address: string;
   rank: number;
-  /** Counted as something else than unfinished. */
+  /** It is counted as refused, not as unfinished. */
   refused: boolean;
 }
 

@@ -26,7 +26,10 @@ export interface Destination {
   readonly port: number;
 }
 
-/** The name of a cluster's secret, which crosses the network in the clear and tells nothing of either. */
+/**
+ * The PSK identity of a cluster's secret. It is sent in the clear, and reveals neither the cluster nor the
+ * secret.
+ */
 export function bootstrapIdentity(cluster: string, secret: Uint8Array): string {
   return createHash('sha256').update(cluster).update(secret).digest('hex').slice(0, 16);
 }

@@ -1,4 +1,7 @@
-/** Reads disk extents out of a dirty log. Carries the disks' history behind a device state: msgpack, then its length. */
+/**
+ * Reads disk extents out of a dirty log. Appends the disks' history to a device state: msgpack, then its
+ * length.
+ */
 import { appendFileSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 
 import { pack, unpack } from 'msgpackr';

@@ -1,9 +1,10 @@
 /**
- * `disk-history`: the disks' generations as a running replica stored them last. After a crash the images differ from it only where
- * the write intents say so (write-intents.ts).
+ * `disk-history`: the disks' generations as a running replica stored them last. After a crash the images
+ * differ from it only where the write intents record a write (write-intents.ts).
  *
- * It is believed only if the images are those that the same run left: no older than at the time of the record, and not changed
- * after the replica ran. A block device has no times, so it must still hold the extents that had changed last.
+ * It is trusted only if the images are those that the same run left: no older than at the time of the record,
+ * and not changed after the replica ran. A block device has no times, so it must still hold the extents that
+ * had changed last.
  */
 import { readFileSync, rmSync, statSync } from 'node:fs';
 import { rm, stat } from 'node:fs/promises';
@@ -118,7 +119,7 @@ export class CrashRecordFile implements CrashRecord {
     if (writes.orphan !== undefined) this.incompleteSince = stored.knownUntil;
   }
 
-  /** Once the identity names this run, which makes the last one's record void. An orphan goes on with the intents that it has. */
+  /** Once the identity names this run, which makes the last one's record void. An orphan keeps its intents. */
   begin(run: string, hasOrphan: boolean, warn: (text: string) => void): void {
     try {
       this.isDevice = this.disks.map(({ path }) => !statSync(path).isFile());

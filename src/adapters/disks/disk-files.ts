@@ -1,6 +1,6 @@
 /**
- * The disks of a VM as one host has them, and what its member notes of them (ports/disk-notes.ts). An image that is missing is made, unless
- * its storage may be absent: empty, sparse, and noted as such before it is there.
+ * A VM's disk images on one host, and the member's note about them (ports/disk-notes.ts). A missing image is
+ * created, unless its storage may be unmounted. It is sparse, and is recorded as empty before it exists.
  */
 import {
   closeSync,
@@ -91,8 +91,8 @@ export function notedDiskNames(directory: string): readonly string[] {
 }
 
 /**
- * For a stopped replica that gets other disks. A fingerprint need not tell a new block device from the old one, so the
- * note must. Errors: CONFIG_UNREADABLE, those of the file system.
+ * For a stopped replica that gets other disks. A fingerprint may not distinguish a new block device from the
+ * old one, so the note must. Errors: CONFIG_UNREADABLE, those of the file system.
  */
 export function revokeForMove(directory: string, record: RecordDisruption): void {
   const note = readNote(directory);
@@ -157,7 +157,7 @@ export class DiskNoteFile implements DiskNotes {
     this.names = disks.map(({ name }) => name);
     const known = noteAfterUpdate(directory, disks);
     const missing = disks.filter(({ path }) => !existsSync(path));
-    // On a first start an image that holds something has been put there.
+    // On a first start, an image with data was provided by the operator.
     const filled = disks.some((disk) => !missing.includes(disk) && !beginsEmpty(disk.path));
     const content = filled ? 'whole' : 'empty';
     const first: KeptNote = {
@@ -173,7 +173,8 @@ export class DiskNoteFile implements DiskNotes {
     };
     this.pulse = new DiskPulse(directory);
     const { names, ...note } = this.pulse.complete({ ...first, ...known });
-    // Whoever has lost an image has no copy any more, whatever was noted. One that is new to the VM is missing everywhere.
+    // A lost image invalidates the member's disks, whatever the note records. A disk that is new to the VM is
+    // missing on all members.
     const lost = disks
       .filter(({ path }) => !existsSync(path) || sizeOf(path) === 0)
       .some(({ name }) => names.includes(name));
@@ -325,8 +326,8 @@ export function checkRoom({ path, bytes }: DiskPlace): void {
 }
 
 /**
- * The configuration may have grown: then a file does, too. One that is larger has been prepared for a growth that did not come about, and
- * has nothing there. A block device may be larger. Errors: DISK_FAILED.
+ * Grows a file to the configured size. A larger file was prepared for a resize that did not happen, and has
+ * no data there. A block device may be larger. Errors: DISK_FAILED.
  */
 export function growImage(place: DiskPlace): void {
   const { path, bytes } = place;
@@ -367,7 +368,7 @@ export function sizeOf(path: string): number {
   }
 }
 
-/** A block device has no size of its own: the last byte that can be read says it. */
+/** stat reports no size for a block device, so this searches for the last readable byte. */
 function deviceBytes(path: string): number {
   const file = openSync(path, 'r');
   try {

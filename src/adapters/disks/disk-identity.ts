@@ -2,9 +2,9 @@
  * Whether the images at a member's paths are those that its note is about. `disk-identity.json` records the
  * fingerprint of each (fingerprint.ts).
  *
- * After a clean stop the record is sealed with a digest and the disks' history, and the images must be untouched.
- * After a crash they may have been written since, but only by the replica. A directory that was moved or copied as a
- * whole has other identities; the cluster's notes tell whether it is the newest.
+ * After a clean stop the record is sealed with a digest and the disks' history, and the images must be
+ * untouched. After a crash they may have been written since, but only by the replica. A directory that was
+ * moved or copied as a whole has other identities; the cluster's notes determine whether it is the newest.
  */
 import { randomUUID } from 'node:crypto';
 import { existsSync, fsyncSync, statSync } from 'node:fs';

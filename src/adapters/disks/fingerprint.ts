@@ -50,7 +50,7 @@ export interface OrphanWrites {
 /** Any part of a fingerprint that a record has. */
 export interface Expected extends Partial<Fingerprint> {
   readonly modifiedMs: number;
-  /** Extents of a block device that nobody has written since. */
+  /** Extents of a block device that have not been written since. */
   readonly extents?: readonly Sample[];
 }
 
@@ -84,7 +84,7 @@ export function changeSince(disk: DiskPlace, before: Expected, writes: LastWrite
   return isEdited(disk, writes) ? 'edited' : null;
 }
 
-/** For an image that nobody has used since `before`. A file keeps its time when it is moved. */
+/** For an image that has not been used since `before`. A file keeps its time when it is moved. */
 export function isUntouched(disk: DiskPlace, before: Fingerprint): boolean {
   const now = takeFingerprint(disk);
   return now.modifiedMs === before.modifiedMs && (now.modifiedMs > 0 || now.id === before.id);

@@ -1,4 +1,7 @@
-/** Tells a new disk from storage that is not mounted. An empty image in the wrong place would hide the real one, or fill the root file system. */
+/**
+ * Distinguishes a new disk from storage that is not mounted. An empty image in the wrong place would hide the
+ * real one, or fill the root file system.
+ */
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 

@@ -1,7 +1,7 @@
 /**
  * Changes the stopped disks of a member atomically. The writes go to a redo log beside each image, and
- * `disk-update.json` commits them. While that record exists, whoever opens the disks next replays the logs first. So a
- * crash leaves the old disks or the new ones.
+ * `disk-update.json` commits them. While that record exists, the next process to open the disks replays the
+ * logs first. So a crash leaves the old disks or the new ones.
  */
 import { createHash } from 'node:crypto';
 import {

@@ -14,7 +14,10 @@ export function intentsOf({ beside }: Pick<DiskPlace, 'beside'>): string {
   return `${beside}.intents`;
 }
 
-/** While nobody writes to the disk. Its times may be those of an earlier boot of the host. Errors: those of the file system. */
+/**
+ * The disk must have no writer. Its times may be those of an earlier boot of the host. Errors: those of the
+ * file system.
+ */
 export function resetIntents(path: string): void {
   const empty = new Uint8Array(fileBytes);
   if (statSync(path, { throwIfNoEntry: false })?.size === fileBytes) writeForced(path, empty, 'r+');

@@ -1,4 +1,4 @@
-/** Whether anybody on a network has an address already: it is asked for as by a host that is about to take it (RFC 5227). */
+/** Checks with an ARP probe (RFC 5227) whether an address is already in use on a network. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 

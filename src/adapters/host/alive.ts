@@ -1,6 +1,7 @@
 /**
- * Signs of life on storage that hosts share. A host that nobody hears may have lost its network alone: while it writes there, its VMs are at work. No
- * clocks are compared: a sign that changes while somebody looks is a new one.
+ * Heartbeats on shared storage. An unreachable host may have lost only its network: while it still writes
+ * there, its VMs are running. No clocks are compared: a heartbeat is fresh if it changes while it is
+ * observed.
  */
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -14,7 +15,10 @@ function signOf(address: string, storage: string): string {
   return join(storage, '.alive', address);
 }
 
-/** While a replica runs whose disks are there. Returns what ends it. `trouble`: told once. */
+/**
+ * Writes heartbeats if the replica has a disk on that storage. Returns the function that stops them.
+ * `trouble` gets only the first error.
+ */
 export function giveSigns(
   { address, disks }: { readonly address: string; readonly disks: readonly string[] },
   trouble: (error: unknown) => void,
@@ -24,7 +28,7 @@ export function giveSigns(
   const path = signOf(address, storage);
   let [count, busy, told] = [0, false, false];
   const write = async (): Promise<void> => {
-    // Storage that hangs must not take one thread after the other.
+    // Hung storage must not use up the thread pool.
     if (busy) return;
     busy = true;
     try {
@@ -44,7 +48,10 @@ export function giveSigns(
   };
 }
 
-/** Whether the host at `address` gives signs now; null: none is expected of it, or this host does not see that storage. */
+/**
+ * Whether the host at `address` writes heartbeats now; null: none is expected, or this host cannot see that
+ * storage.
+ */
 export async function givesSigns(address: string, storage = sharedStorage): Promise<boolean | null> {
   const look = async (): Promise<boolean | null> => {
     const before = await read(signOf(address, storage));
@@ -53,7 +60,7 @@ export async function givesSigns(address: string, storage = sharedStorage): Prom
     const after = await read(signOf(address, storage));
     return after === null ? null : after !== before;
   };
-  // Storage may hang: then others tell.
+  // If the storage hangs, other evidence decides.
   return await Promise.race([look(), sleep(2 * bounds.aliveLookMs).then(() => null)]);
 }
 

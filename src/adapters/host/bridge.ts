@@ -1,4 +1,7 @@
-/** The VM's taps on a host with a network of its own: made when its replica starts, and joined to bridges that are there. */
+/**
+ * The VM's taps on a host with its own network. They are created when the replica starts, and joined to
+ * existing bridges.
+ */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 
@@ -223,8 +226,8 @@ export function joinVeth(joined: JoinedTap, netns: string): void {
 }
 
 /**
- * A bridge takes the lowest address of what is in it, and the host has its own address on the bridge: were the tap's lower, nobody would find the host until
- * they had forgotten the one before.
+ * A bridge takes the lowest MAC address of its ports, and the host uses that address. A tap with a lower one
+ * would make the host unreachable until its neighbours' caches expire.
  */
 function highAddress(): string {
   return ['fe', ...(randomBytes(5).toString('hex').match(/../g) ?? [])].join(':');

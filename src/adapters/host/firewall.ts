@@ -1,4 +1,4 @@
-/** What a host's firewall does with frames that pass through and that no rule names. */
+/** A host firewall's policy for forwarded frames that match no rule. */
 
 export interface Verdicts {
   /** Of packets that the host forwards. */

@@ -1,6 +1,6 @@
 /**
- * What the kernel of this host says of its hardware and its network, as it says it: its log, trace events of an instance of their own,
- * and links. Where the kernel has counters only, they are read now and then.
+ * Watches the kernel's reports on hardware and network: its log, trace events in a private instance, and link
+ * changes. Where the kernel offers only counters, they are polled.
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ import type { NativeAddon, NativeHostWatcher } from '../addon/native.js';
 
 export interface HostWatchOptions {
   readonly native: Pick<NativeAddon, 'HostWatcher'>;
-  /** Of the trace's instance, which nobody else has. */
+  /** The name of the trace instance, unique to this watcher. */
   readonly name: string;
   readonly hardware: boolean;
   readonly links: readonly string[];
@@ -162,7 +162,7 @@ export class HostWatch {
     try {
       rmdirSync(this.instance);
     } catch {
-      // It was never there, or somebody else reads it still.
+      // It never existed, or another process still reads it.
     }
   }
 }

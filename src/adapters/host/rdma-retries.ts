@@ -1,6 +1,6 @@
 /**
- * What an RDMA device counts of repeats and refusals, from sysfs. Each driver has names of its own; those that
- * are known here to mean "said again" or "not taken" are picked out.
+ * Reads an RDMA device's counters of retransmissions and rejections from sysfs. Each driver has its own
+ * names, so only the known ones are selected.
  */
 import { join } from 'node:path';
 

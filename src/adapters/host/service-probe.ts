@@ -1,6 +1,6 @@
 /**
- * Asks the VM's service whether it is well, as a client like any other: what is asked is ordered by the log, and every replica's guest gets
- * it. Only a primary asks.
+ * Probes the VM's service as an ordinary client, so a probe is replicated like any other input. Only the
+ * primary probes.
  */
 import { connect } from 'node:net';
 
@@ -18,9 +18,9 @@ export interface ServiceProbeOptions {
   readonly intervalMs: number;
   readonly timeoutMs: number;
   readonly migrationThreshold: number;
-  /** Whether this replica is the one that clients hear. */
+  /** Whether this replica serves clients. */
   readonly serves: () => boolean;
-  /** `answered`: with something wrong. */
+  /** `answered`: the service replied, but wrongly. */
   readonly failed: (detail: string, answered: boolean) => void;
   readonly recovered: () => void;
 }
@@ -47,7 +47,7 @@ export class ServiceProbe {
       return;
     }
     const trouble = await probe(this.job, this.options).catch((error: unknown) => messageOf(error));
-    // What was asked of the primary before says nothing of this one.
+    // The result is void if this replica stopped serving during the probe.
     if (!serves()) return;
     if (trouble === null) {
       this.failures = 0;
@@ -69,12 +69,12 @@ function isAnswer(trouble: string): boolean {
   return trouble.startsWith(wrongAnswer);
 }
 
-/** null: the service is well. */
+/** null: the service is healthy. */
 export async function probe(job: SideJob, options: ServiceProbeOptions): Promise<string | null> {
   const { command, timeoutMs } = options;
   if (options.probe !== 'command') return talk(options);
   const failure = await runProgram(job, command ?? [], { limitMs: timeoutMs });
-  // One that could not be started, or did not end in time, has said nothing.
+  // A command that could not start, or timed out, is not a wrong answer.
   return failure && `${failure.exited ? wrongAnswer : ''}${failure.detail.split('\n')[0]}`;
 }
 
@@ -85,7 +85,7 @@ const questions = {
   redis: () => 'PING\r\n',
 } as const;
 
-/** What an answer begins with if the service is well. */
+/** The prefix of a healthy service's answer. */
 const answers = { tcp: /^/, http: /^HTTP\/1\.\d [1-4]\d\d /, redis: /^(\+PONG|-NOAUTH|-LOADING)/ } as const;
 
 function talk(options: ServiceProbeOptions): Promise<string | null> {

@@ -53,7 +53,7 @@ export function targetOf(drive: Element): string {
   return attributeOf(drive, 'target', 'dev') ?? '';
 }
 
-/** What tells a drive's data from that of any other; empty without a medium. */
+/** Identifies a drive's data; empty without a medium. */
 export function sourceOf(drive: Element): string {
   const [source] = childrenOf(drive, 'source');
   const host = ['name', 'port', 'socket'].map((name) => source && attributeOf(source, 'host', name));

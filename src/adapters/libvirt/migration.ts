@@ -1,4 +1,4 @@
-/** A QEMU's outgoing migration, whoever reaches its monitor. */
+/** A QEMU's outgoing migration, independent of how its monitor is reached. */
 import type { StepStatus } from '../../lib/step-status.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';

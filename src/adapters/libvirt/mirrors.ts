@@ -1,5 +1,5 @@
 /**
- * Keeps raw images equal to a running domain's disks. The domain stays on its own, so giving up costs nothing.
+ * Keeps raw images equal to a running domain's disks. The domain stays on its own, so aborting costs nothing.
  *
  * QEMU reaches each image by NBD (domain-sockets.ts): neither its user nor its AppArmor profile may touch Falcon's files.
  */

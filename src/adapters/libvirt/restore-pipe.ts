@@ -69,7 +69,7 @@ export async function restoreFrom(
       migrate(socket, failed.signal).catch(closing(close)),
       restored.catch(closing(close)),
     ]);
-    // libvirt's reason says more than a broken pipe.
+    // libvirt's reason is more useful than a broken pipe.
     if (loaded.status === 'rejected') throw loaded.reason;
     if (sent.status === 'rejected') throw sent.reason;
   } finally {

@@ -1,6 +1,6 @@
 /**
- * Whether KVM can run a guest here. That /dev/kvm is there says little: inside of some virtual machines it runs firmware, and no
- * kernel. So the guest's own kernel is booted for a moment, without anything else.
+ * Tests whether KVM can run a guest here. /dev/kvm alone proves little: in some nested VMs it runs firmware,
+ * but no kernel. So the guest's own kernel is booted briefly, without devices.
  */
 import { spawn } from 'node:child_process';
 import { accessSync, constants } from 'node:fs';
@@ -15,7 +15,7 @@ export interface Trial extends KernelFiles, Processors {
   readonly memoryMiB: number;
 }
 
-/** The kernel has found its processors, its memory and its clocks, and begins with the first program. */
+/** The kernel has initialised its CPUs, memory and clocks, and starts init. */
 const cameUp = /Run \S+ as init process/;
 const outputMax = 64 * 1024;
 
@@ -35,7 +35,7 @@ export function hasKvm(): boolean {
   }
 }
 
-/** null: the kernel comes up. It has so long to say something, and ten times as long in all. */
+/** null: the kernel boots. It has `silenceMs` for its first output, and ten times as long in total. */
 export function whyItDoesNotBoot(
   trial: Trial,
   silenceMs: number = bounds.acceleratorSilenceMs,

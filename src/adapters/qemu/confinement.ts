@@ -102,8 +102,9 @@ export function launchCommand(
 }
 
 /**
- * Tries to run this QEMU confined. null: that works. Otherwise the VM has to run unconfined, because the kernel cannot confine it
- * or because nobody knows which files it needs. `binary` null: none has been built yet, and only the host is tried.
+ * Tries to run this QEMU confined. null: that works. Otherwise the VM has to run unconfined, because the
+ * kernel cannot confine it or because the files that it needs are unknown. `binary` null: none has been built
+ * yet, and only the host is tried.
  */
 export function whyUnconfined(binary: string | null): Unconfined | null {
   const launcher = nativePath(launcherName);

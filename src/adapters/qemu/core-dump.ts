@@ -1,6 +1,6 @@
 /**
- * The memory of a guest as a core for debuggers. QEMU's user can reach no path of ours, so QEMU inherits the file, and writes it when it
- * is asked to. It gets a name of its own once something is in it.
+ * Dumps a guest's memory as a core file for debuggers. QEMU's user cannot reach Falcon's paths, so QEMU
+ * inherits the file and writes it on request. The file is renamed once it holds a dump.
  */
 import { fchownSync, openSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,7 +13,7 @@ import type { QmpClient } from './qmp.js';
 const unused = 'core.unused';
 const isCore = /^core-\d/;
 const pollMs = 100;
-/** The log is on the same disk, as a rule, and needs room more than anybody. */
+/** A reserve for the log, which is usually on the same disk. */
 const moreBytes = 1024 * 1024 * 1024;
 
 export interface CoreOptions {

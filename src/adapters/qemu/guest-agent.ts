@@ -1,8 +1,8 @@
 /**
  * QEMU's guest agent, as the host talks to it.
  *
- * File systems are frozen only under a lease of this process. A guest that is found frozen without one is thawed, whoever froze
- * it: a backup that was killed, or another host before a failover.
+ * File systems are frozen only under a lease of this process. A guest that is found frozen without one is
+ * thawed, regardless of what froze it: a backup that was killed, or another host before a failover.
  */
 import { randomInt } from 'node:crypto';
 import type { Duplex } from 'node:stream';

@@ -37,7 +37,7 @@ export interface NamedFiles extends QemuNeeds {
   readonly disks: readonly unknown[];
 }
 
-/** What is missing is built, which takes minutes. `aloud`: and is heard meanwhile. */
+/** Builds what is missing, which takes minutes. `aloud`: shows the build's output. */
 export function guestFiles(vm: NamedFiles, aloud = false): GuestFiles {
   return vm.firmware !== 'kernel'
     ? { binary: binaryOf(vm, aloud), kernel: null, initrd: null }
@@ -85,7 +85,7 @@ export function selftestKernel(): string {
   return built(true, 'cluster/selftest/build');
 }
 
-/** What a build script prints: where the thing is. */
+/** Runs a build script, and returns the path that it prints. */
 function built(aloud: boolean, script: string, ...args: string[]): string {
   return execFileSync(join(repositoryRoot, script), args, {
     encoding: 'utf8',
@@ -95,7 +95,7 @@ function built(aloud: boolean, script: string, ...args: string[]): string {
 
 const defaultAppend = 'console=ttyS0 quiet panic=-1 oops=panic net.ifnames=0 ipv6.disable=1';
 
-/** What the image says its kernel wants (manifest.json beside it), or what any needs. */
+/** The kernel arguments from the manifest.json beside the image, or the defaults. */
 function baseAppend(kernel: string): string {
   const manifest = join(dirname(kernel), 'manifest.json');
   if (!existsSync(manifest)) return defaultAppend;

@@ -28,7 +28,7 @@ export class GuestMemories {
     await this.removal;
   }
 
-  /** Its QEMU has ended. Whoever maps it keeps it. */
+  /** Its QEMU has exited. Existing mappings stay valid. */
   release(path: string, asBase: boolean): void {
     if (asBase) this.base = path;
     else this.removal = Promise.all([this.removal, removeRamFile(path)]).then(() => null);
@@ -52,7 +52,10 @@ export class GuestMemories {
     return base;
   }
 
-  /** What the guest before had is given back when nobody maps it any more, so room is waited for. Errors: QEMU_FAILED. */
+  /**
+   * Waits for room, since the previous guest's memory is freed only with its last mapping. Errors:
+   * QEMU_FAILED.
+   */
   async make(reserve: boolean): Promise<string> {
     const { directory, name } = this.options;
     this.dropBase();

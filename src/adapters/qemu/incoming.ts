@@ -1,6 +1,7 @@
 /**
- * A guest that may be running under libvirt must not boot here. While the handover file exists, QEMU waits for a migration instead.
- * Whoever moves the guest removes the file once the other instance can do no harm.
+ * A guest that may be running under libvirt must not boot here. While the handover file exists, QEMU waits
+ * for a migration instead. The command that moves the guest removes the file once the other instance can do
+ * no harm.
  */
 import { existsSync } from 'node:fs';
 

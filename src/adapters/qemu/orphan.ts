@@ -82,7 +82,7 @@ export function forgetPausedFiles(fd: number): void {
   ftruncateSync(fd, noteBytes);
 }
 
-/** A QEMU without a daemon. All descriptors belong to whoever has this. */
+/** A QEMU without a daemon. The holder of this object owns all its descriptors. */
 export interface Orphan {
   readonly qemu: ProcessId;
   readonly note: GuestNote;

@@ -1,4 +1,4 @@
-/** The machine that a guest runs on: one list of QEMU's arguments, so that what is compared is the same. */
+/** The guest's virtual machine, as one list of QEMU arguments, so that all replicas run the same machine. */
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
@@ -18,10 +18,13 @@ import {
 } from './qemu-devices.js';
 import type { Devices } from './qemu-devices.js';
 
-/** How a guest is known to have started: it says so, its agent answers, or it is not asked; whether its port answers is for clients to see. */
+/**
+ * How the end of a boot is detected: the guest reports it, its agent answers, or it is assumed. Only clients
+ * can see whether its port answers.
+ */
 export type Readiness = 'service' | 'agent' | 'port' | 'started';
 
-/** What all replicas of a guest must have alike, and what its state depends on. */
+/** The CPU settings. Guest state depends on them, so they must be equal on all replicas. */
 export interface Processors {
   readonly accelerator: 'kvm' | 'tcg';
   /** One of QEMU's models, with features; null: the default of the accelerator. */
@@ -38,35 +41,35 @@ export interface QemuMachine extends Processors, Devices {
   readonly memoryMiB: number;
   /** The guest's static address and prefix, a.b.c.d/n. */
   readonly address: string;
-  /** A file of at least `memoryMiB` for the guest's memory; null for memory that nobody else maps. */
+  /** A file of at least `memoryMiB` for the guest's memory; null for memory that is private to QEMU. */
   readonly ramPath: string | null;
-  /** What comes behind `-chardev` for the guest's console, without an id: `file,path=...`. */
+  /** The argument of `-chardev` for the guest's console, without an id: `file,path=...`. */
   readonly console: string;
-  /** This host's copy of what the VM's UEFI firmware remembers; none: it has a BIOS. */
+  /** This host's file of UEFI variables. Absent: the VM has a BIOS. */
   readonly uefiVariables?: string;
   /** For the operator. */
   readonly qmpSocket: string;
-  /** Where the guest says that its service answers, or its agent does: a path, or an inherited descriptor. */
+  /** Where the guest or its agent reports readiness: a path, or an inherited descriptor. */
   readonly readySocket: string | number;
   readonly ready: Readiness;
-  /** The guest can tell of a panic, and has a watchdog that it may feed: it stands still then. */
+  /** The guest has a pvpanic device, or a watchdog. Either pauses it when it fires. */
   readonly panicDevice?: boolean;
   readonly watchdog?: boolean;
   /** In place of the devices of `hardware`. */
   readonly domain?: DomainMachine | undefined;
-  /** User and group that QEMU becomes before the guest runs; null: it stays who it is. */
+  /** The user and group that QEMU switches to before the guest runs; null: unchanged. */
   readonly user: number | null;
 }
 
 /**
- * What a guest that breaks out of QEMU cannot do: start programs, or take more than its share. Changing users is allowed, since
- * QEMU does that itself after it has read its files; nobody becomes anybody afterwards.
+ * A guest that escapes into QEMU cannot start programs or change its resource limits. Changing the user stays
+ * allowed, because QEMU drops its privileges that way after it has opened its files, and cannot regain them.
  */
 export const sandbox = 'on,obsolete=deny,elevateprivileges=allow,spawn=deny,resourcecontrol=deny';
 
 /**
- * By its version, and not the newest as `pc` is: hosts with other versions of QEMU have the same machine then, and can
- * take each other's guests.
+ * A versioned type instead of the alias `pc`, so that hosts with different QEMU versions have the same
+ * machine and can load each other's guests.
  */
 export const machineType = 'pc-i440fx-7.2';
 
@@ -74,7 +77,7 @@ export function machineTypeOf(hardware: Hardware | undefined): string {
   return hardware?.machine === 'q35' ? 'pc-q35-7.2' : machineType;
 }
 
-/** What every host can be. */
+/** Every host supports these. */
 export const oneEmulated: Processors = { accelerator: 'tcg', cpuModel: null, cpus: 1 };
 
 /**
@@ -104,12 +107,15 @@ const readyPorts = {
   started: 'falcon.ready',
 } as const;
 
-/** What a guest finds, whatever version of QEMU runs it. */
+/** The CPU model that the guest sees, on any version of QEMU. */
 export function modelOf({ accelerator, cpuModel }: Omit<Processors, 'cpus'>): string {
   return cpuModel ?? defaultModels[accelerator];
 }
 
-/** With `enforce` a host that lacks something of the model says so, and its guest never differs. */
+/**
+ * With `enforce`, QEMU fails on a host that lacks a feature of the model, instead of running a different
+ * guest.
+ */
 export function processorArguments(processors: Processors): string[] {
   const { accelerator, cpus } = processors;
   const model = modelOf(processors);
@@ -118,7 +124,7 @@ export function processorArguments(processors: Processors): string[] {
     : ['-accel', 'tcg,thread=multi', '-cpu', model, '-smp', String(cpus)];
 }
 
-/** Of a build of ours, which has its firmware beside it. */
+/** Falcon's own builds have their firmware beside the binary. */
 export function firmwareArguments(binary: string): string[] {
   const firmware = join(dirname(binary), 'share');
   return existsSync(firmware) ? ['-L', firmware] : [];
@@ -149,7 +155,7 @@ function ownMachine(m: QemuMachine): string[] {
     ...['-machine', `${machineTypeOf(m.hardware)},hpet=off,memory-backend=ram,usb=off`],
     ...processorArguments(m),
     ...(m.memoryMiB > narrowMemoryMaxMiB ? ['-global', 'x86_64-cpu.phys-bits=42'] : []),
-    // Time of day goes by the guest's own clock, so that it is transferred with it.
+    // The RTC follows the guest's virtual clock, so that the time of day is transferred with the guest.
     ...['-rtc', `base=${m.hardware?.rtc ?? 'utc'},clock=vm`],
     ...boardArguments(m, 'ram'),
     ...driveArguments(m),
@@ -159,7 +165,7 @@ function ownMachine(m: QemuMachine): string[] {
     ...readyArguments(m),
     ...['-device', `virtserialport,chardev=ready,name=${readyPorts[m.ready]}`],
     ...nicArguments(m),
-    // Behind all others, whose places do not change.
+    // After all other devices, so that those keep their slots.
     ...(m.panicDevice === true
       ? ['-device', `pvpanic-pci${slotOption(m, 'panic')}`, '-action', 'panic=pause']
       : []),
@@ -212,7 +218,10 @@ export const secureUefi = {
   variables: join(ovmfDirectory, 'OVMF_VARS_4M.ms.fd'),
 } as const;
 
-/** A VM that was made with the smaller build, which only Debian 12 has, keeps it: its variables fit no other. */
+/**
+ * A VM that was made with the smaller build, which only Debian 12 has, keeps it: its variables work with no
+ * other.
+ */
 const smallUefi = { code: join(ovmfDirectory, 'OVMF_CODE.fd'), variablesBytes: 128 * 1024 } as const;
 
 export function uefiCodeFor(variables: string): string {

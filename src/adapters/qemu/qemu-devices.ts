@@ -38,12 +38,12 @@ const sataPorts = { disks: 4, cdroms: 2 } as const;
 /** Enough for 1280x800 at 32 bits. The saved device state contains all of it. */
 const videoMemoryMiB = 4;
 
-/** QEMU's options take a comma for the end of a value, and two for one. */
+/** Doubles commas, since a single one ends a value in QEMU's options. */
 export function escaped(value: string): string {
   return value.replaceAll(',', ',,');
 }
 
-/** Its place has more room than the disk, so QEMU has to be told where that ends, and cannot be told otherwise. */
+/** The image is larger than the disk, so QEMU gets an explicit size, which cannot change while it runs. */
 export function isLimited({ path, bytes }: DiskPlace): boolean {
   return sizeOf(path) > bytes;
 }
@@ -105,11 +105,11 @@ function hasDiskPorts({ hardware }: Devices): boolean {
   return hardware !== undefined && hotPlugPorts(hardware).length > 0;
 }
 
-/** A guest that was loaded is the guest that it was: QEMU must not ask it to announce itself. */
+/** A guest that loads a checkpoint has not moved, so QEMU must not ask it to announce itself. */
 export function nicDevice(devices: Layout, index: number): Settings {
   const { hardware, macs, mtu } = devices;
   const common = { netdev: `net${index}`, mac: macs[index]!, romfile: '' };
-  // The guest learns of another size than the ordinary one.
+  // Only an MTU other than the default is advertised to the guest.
   const size = mtu === 1500 ? {} : { host_mtu: mtu };
   const device =
     hardware?.nicModels[index] === 'e1000e'
@@ -188,8 +188,8 @@ function bootIndexOf({ hardware, disks }: Layout, name: string): Settings {
 }
 
 /**
- * The host's page cache is used, which falcond sees too; what the guest flushes is forced. An error, or a lack of room, stops the guest
- * before it hears of that: no other replica's guest would.
+ * Uses the host's page cache, which falcond shares. A guest's flush is an fsync. An I/O error or a full
+ * volume pauses the guest instead of reaching it, since the other replicas' guests would not see that error.
  */
 export function diskNode(place: DiskPlace, filename = place.path): Record<string, unknown> {
   const { name, path, bytes } = place;
@@ -257,7 +257,7 @@ function cdromArguments(devices: Devices, { name, bus, image }: Cdrom, index: nu
   return [...args, '-device', `${drive},drive=${nodeName},rerror=stop`];
 }
 
-/** Behind all other devices, in the first free slot, so that none of them moves. */
+/** After all other devices, in the first free slot, so that none of them moves. */
 export function rescueArguments(devices: Devices): string[] {
   if (devices.rescue == null) return [];
   const { nodeName, args } = cdromNode(devices, devices.rescue, bounds.guestCdromsMax);

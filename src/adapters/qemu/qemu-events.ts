@@ -3,7 +3,7 @@ import type { GuestCallbacks } from '../../ports/guest.js';
 
 /** Events that the runner has to follow up. */
 export interface StopHandlers {
-  /** The vCPUs have stopped. The event does not say why. */
+  /** The vCPUs have stopped. The event has no reason. */
   onStop(): void;
   /** They stop for a disk error. */
   onDiskStop(): void;

@@ -41,7 +41,7 @@ export interface SurvivalOptions {
 }
 
 export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console' | 'readySocket'> {
-  /** Of its network cards, in their order. */
+  /** One for each NIC, in their order. */
   readonly tapFds: readonly number[];
   /** Virtio NICs offer checksum and TCP segmentation offloads. */
   readonly offloads?: boolean;
@@ -64,8 +64,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   /** Absent: QEMU ends with this process. */
   readonly survival?: SurvivalOptions;
   /**
-   * What the cluster record says now: whether it has the drives' images, and whether this replica's last disk or NIC
-   * was added to the running VM. Absent: neither.
+   * The current cluster record: whether it has the drives' images, and whether this replica's last disk or
+   * NIC was added to the running VM. Absent: neither.
    */
   readonly record?: (() => { readonly hasMedia: boolean; readonly isHotPlugged: boolean }) | undefined;
   /** Awaited before each start of QEMU. */
@@ -83,7 +83,7 @@ export function keptFd(name: keyof KeptFds): number {
 
 const firstTapFd = childFd.kept + keptNames.length;
 
-/** Behind the taps and swtpm's channel. */
+/** After the taps and swtpm's channel. */
 export function firstIntentsFd({ tapFds }: Pick<QemuOptions, 'tapFds'>): number {
   return firstTapFd + tapFds.length + 1;
 }
@@ -193,7 +193,8 @@ function spawnWith(
         swtpm === null ? 'ignore' : controlOf(swtpm),
         ...intents,
       ],
-      // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
+      // Signals to the daemon's process group are for the daemon: SIGHUP, which reopens its log, would end
+      // QEMU.
       detached: true,
     });
     if (swtpm !== null) endWith(child, swtpm);

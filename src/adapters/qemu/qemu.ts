@@ -44,13 +44,13 @@ import { handlingOf } from './run-states.js';
 
 export type { QemuOptions };
 
-/** A machine, and what the engine has been told of it. */
+/** A machine, and what has been reported of it to the engine. */
 interface Run {
   readonly machine: Machine;
   readonly diskRetry: DiskRetry;
   callbacks: GuestCallbacks;
   readyTimer: NodeJS.Timeout | null;
-  /** It may say that it has ended; before, whoever prepares it is told. */
+  /** Its exit is reported to the engine. Until then, it fails the call that prepares it. */
   announced: boolean;
   /** Its QEMU can write the dirty log as runs. */
   dirtyRuns: boolean;
@@ -88,7 +88,7 @@ export class QemuGuest implements GuestRunner {
   /** For an orphan, until it is adopted or ended. */
   private reattachment: Reattachment | null = null;
   private leavesGuest = false;
-  /** A session has made the guest stand still, or it is an orphan. */
+  /** A session has paused the guest, or it is an orphan. */
   private held = false;
 
   private readonly listener: MachineListener = {
@@ -162,7 +162,10 @@ export class QemuGuest implements GuestRunner {
     return this.places;
   }
 
-  /** The guest that runs was started when a disk's place was larger than the disk already: then it cannot be told of another size. */
+  /**
+   * False if the running guest was started with an image larger than the disk, because its size is fixed
+   * then.
+   */
   canGrow(name: string): boolean {
     const at = this.places.findIndex((place) => place.name === name);
     return this.run?.machine.note.limited.includes(at) !== true;
@@ -274,13 +277,13 @@ export class QemuGuest implements GuestRunner {
           'QEMU_FAILED',
           `it is ${String(info.status)}, attached: ${String(info.attached)}`,
         );
-      // QEMU has put the kernel there for a guest that boots. No processor and no device has been started.
+      // QEMU has loaded the kernel into that memory, for a boot. No vCPU or device has started.
       this.reserving = true;
       const filled = old === 'in-place' ? reserveRamFile(ramPath) : renewRamFile(ramPath, old, this.ramBytes);
       await filled.finally(() => (this.reserving = false));
       if (this.run !== run) throw new FalconError('QEMU_FAILED', 'it was stopped');
     } catch (error) {
-      // Another machine can only come behind this. What has ended by itself is still being removed.
+      // The next machine must wait for this cleanup, also if QEMU has exited by itself.
       await this.end();
       const why = run.ended ?? asFalconError(error).detail;
       throw new FalconError('QEMU_FAILED', `${why}; see ${this.logPath}`, { cause: error });
@@ -392,7 +395,10 @@ export class QemuGuest implements GuestRunner {
     this.leavesGuest = true;
   }
 
-  /** What runs ends at once, and whatever a start that is under way makes ends after it; the next start waits for both. */
+  /**
+   * Stops the running guest at once, and then any that a pending start creates. The next start waits for
+   * both.
+   */
   stop(): Promise<void> {
     if (this.leavesGuest && this.run?.machine.outlivesDaemon === true) return Promise.resolve();
     const ended = this.end();
@@ -492,7 +498,7 @@ export class QemuGuest implements GuestRunner {
     if (!isPaused) throw new FalconError('GUEST_WRONG_STATE', `it is not paused but ${String(status)}`);
   }
 
-  /** Acts as run-states.ts says. A frozen guest is kept as it is, in whatever state. */
+  /** Applies the action of run-states.ts. A frozen guest is kept as it is, in whatever state. */
   private async followRunState(run: Run): Promise<void> {
     const { machine } = run;
     const answer = await machine.qmp.execute('query-falcon').catch(() => ({}));
@@ -511,7 +517,7 @@ export class QemuGuest implements GuestRunner {
     run.callbacks.onExit(`QEMU_LOST KVM stopped the guest with an internal error; see ${this.logPath}`);
   }
 
-  /** If the guest stands still for an error, and for nothing else. */
+  /** Resumes the guest only if a disk error is the sole reason for its pause. */
   private async resumeAfterDiskError(run: Run): Promise<void> {
     if (this.run !== run) return;
     const { status } = (await run.machine.qmp.execute('query-status')) as { status?: unknown };
@@ -523,7 +529,7 @@ export class QemuGuest implements GuestRunner {
   async resume(stoodMs?: number): Promise<void> {
     const now = Number(process.hrtime.bigint());
     const since = stoodMs === undefined ? {} : { since: Math.round(now - stoodMs * 1e6) };
-    // A clock that lags is no reason to stand still.
+    // The guest resumes even if its clock cannot be advanced.
     this.execute('falcon-advance-clock', since).catch(() => undefined);
     this.held = false;
     if (this.run !== null) this.run.isBase = false;

@@ -91,7 +91,7 @@ export class QmpClient {
     this.end('it was closed');
   }
 
-  /** The greeting is waited for like the answer to a request that nobody has sent. */
+  /** The greeting is awaited like the reply to a request with id 0. */
   private async greet(limitMs: number): Promise<unknown> {
     await this.wait(0, greeting, limitMs);
     const answerMs = Math.max(limitMs, bounds.qmpRequestMs);

@@ -1,7 +1,7 @@
 /**
- * The file that holds a guest's memory, for QEMU and falcond to map. Each guest has a new one under a new name, so
- * that nobody who still maps an old one sees the new guest. This process holds it by a descriptor. If its file system
- * is full, or somebody has removed it, the name is a link to that descriptor.
+ * The file that holds a guest's memory, for QEMU and falcond to map. Each guest has a new one under a new
+ * name, so that a stale mapping never shows the new guest. This process holds it by a descriptor. If its file
+ * system is full, or the file was removed, the name is a link to that descriptor.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -111,8 +111,9 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
 }
 
 /**
- * Takes room for all of the file: a page that found none when it is touched would end QEMU with SIGBUS. What nobody has
- * touched stays a hole to whoever looks for data. In another process, since it takes 0.3 s for each GiB. Errors: QEMU_FAILED.
+ * Allocates the entire file, since a page fault on a full file system would kill QEMU with SIGBUS. Untouched
+ * pages still count as holes for SEEK_DATA. It runs in a child process, because it takes 0.3 s per GiB.
+ * Errors: QEMU_FAILED.
  */
 export async function reserveRamFile(path: string): Promise<void> {
   try {
@@ -130,7 +131,7 @@ export async function reserveRamFile(path: string): Promise<void> {
   }
 }
 
-/** By the descriptor: a file that is removed meanwhile is not made anew. */
+/** Uses the descriptor, so that a file that is removed meanwhile is not recreated. */
 function allocate(fd: number, bytes: number, offset = 0): Promise<void> {
   return runOn([fd], 'fallocate', ['--offset', String(offset), '--length', String(bytes), '/proc/self/fd/3']);
 }
@@ -181,8 +182,8 @@ function runOn(fds: readonly number[], program: string, args: readonly string[])
 }
 
 /**
- * Whoever maps the memory keeps it. This and all that gives memory back is done off the event loop, since it takes the
- * kernel 70 ms for each GiB. A file that cannot be removed is left to removeRamFiles.
+ * Existing mappings stay valid. Memory is always freed off the event loop, since the kernel takes 70 ms per
+ * GiB. A file that cannot be removed is left to removeRamFiles.
  */
 export async function removeRamFile(path: string): Promise<void> {
   await remove(path).catch(() => undefined);
@@ -195,7 +196,7 @@ async function remove(path: string): Promise<void> {
 }
 
 /**
- * Makes all of it zero again and sparse. Nobody may touch the memory meanwhile: for a moment the file is
+ * Zeroes the file and makes it sparse. The memory must not be accessed meanwhile, since the file is briefly
  * empty.
  */
 export async function clearRamFile(path: string): Promise<void> {

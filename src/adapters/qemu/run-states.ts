@@ -2,13 +2,12 @@
 
 export interface Handling {
   /**
-   * `none`: the guest runs, or whoever stopped it resumes it.
-   * `event`: the event that precedes the state has told the engine (qemu-events.ts).
-   * `wake`: the guest is woken.
-   * `lose`: the guest cannot continue, and is reported as crashed unless it is frozen.
+   * `none`: the guest runs, or the caller that paused it resumes it. `event`: the event that precedes the
+   * state has notified the engine (qemu-events.ts). `wake`: the guest is woken. `lose`: the guest cannot
+   * continue, and is reported as crashed unless it is frozen.
    */
   readonly action: 'none' | 'event' | 'wake' | 'lose';
-  /** The guest stands still, and `cont` resumes it. In any other state a resync's pause fails, and is retried. */
+  /** The guest is paused, and `cont` resumes it. In any other state a resync's pause fails, and is retried. */
   readonly isPaused: boolean;
   /** The guest has ended, and only a boot leaves this state. */
   readonly isFinal?: true;

@@ -1,6 +1,7 @@
 /**
- * Files by which this process and QEMU pass each other what is too long for the monitor. They have no names: QEMU's user can reach
- * no path of ours, so QEMU inherits their descriptors, and nobody else can remove or exchange them.
+ * Files by which this process and QEMU pass each other what is too long for the monitor. They have no names:
+ * QEMU's user can reach no path of ours, so QEMU inherits their descriptors, and no other process can remove
+ * or exchange them.
  *
  * An adopted QEMU has chosen the descriptor, so the file is never opened again with this process's rights.
  */

@@ -58,7 +58,7 @@ export class SilentGuest extends QemuGuest {
     throw new FalconError('GUEST_WRONG_STATE', 'the replica restarts first');
   }
 
-  /** Whoever has written to the disks, the next start examines them as after a crash. */
+  /** That QEMU may still write to the disks, so the next start examines them as after a crash. */
   override close(): Promise<boolean> {
     return Promise.resolve(false);
   }

@@ -84,7 +84,8 @@ export async function addFilter(
   const writes = `${writesPrefix}${index}`;
   const undo = `${undoPrefix}${index}`;
   const node = `${filterPrefix}${index}`;
-  // No cbw-timeout: a copy that timed out goes on, and may save data that the guest has overwritten by then.
+  // No cbw-timeout: a copy that timed out keeps running, and may save data that the guest has overwritten by
+  // then.
   await monitor.execute('blockdev-add', {
     driver: 'copy-before-write',
     'node-name': node,

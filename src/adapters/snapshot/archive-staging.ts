@@ -40,7 +40,7 @@ export class BackupStaging {
   /** `targets` are in one directory. Errors: NOT_PRIVATE, those of the file system. */
   constructor(targets: readonly string[]) {
     const parent = realpathSync(dirname(targets[0]!));
-    // Whoever could rename the folder could make root write through a link.
+    // A user who could rename the folder could make root write through a link.
     requirePrivate(join(parent, prefix), squashedOwner(parent));
     for (const directory of abandonedIn(parent)) rmSync(directory, { recursive: true, force: true });
     this.targets = targets.map((target) => join(parent, basename(target)));
@@ -88,7 +88,7 @@ function imageIn(directory: string, index: number): string {
   return join(directory, `${index}.partial`);
 }
 
-/** null: it is in use, or its file system has no locks, and nobody can tell. */
+/** null: it is in use, or its file system has no locks, so that is unknown. */
 function tryLock(directory: string): Lock | null {
   try {
     return takeLock(join(directory, 'lock'), { anyOwner: true });

@@ -72,8 +72,8 @@ export class BackupSender {
   }
 
   /**
-   * Sends `extents` of a file in their order. `fresh`: they read as zeros so far, so an empty frame stands for zeros, which only
-   * tells the receiver that the sender lives.
+   * Sends `extents` of a file in their order. `fresh`: they read as zeros so far, so an empty frame stands
+   * for zeros, and only serves as a keep-alive.
    */
   async copy(
     file: number,

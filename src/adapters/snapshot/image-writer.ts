@@ -122,8 +122,9 @@ class Qcow2Writer implements ImageWriter {
   }
 
   /**
-   * Compression ends at the first cluster that is stored twice, which is in the stream's final rollback. QEMU would go on appending
-   * compressed data to a cluster of the file that the overwrite has freed, even once that holds other data.
+   * Compression ends at the first cluster that is stored twice, which is in the stream's final rollback. QEMU
+   * would keep appending compressed data to a cluster of the file that the overwrite has freed, even once
+   * that holds other data.
    */
   private async claim(offset: number, length: number): Promise<void> {
     for (let at = offset; at < offset + length && this.compresses; at += clusterBytes) {

@@ -10,7 +10,7 @@ const refcount = { order: 4, bytes: 2 } as const;
 const backingFormatExtension = 0xe2792aca;
 
 export interface Layout extends Geometry {
-  /** The name of a qcow2 image. Empty: whoever opens the image gives it. null: it has none. */
+  /** The name of a qcow2 image. Empty: it is supplied when the image is opened. null: it has none. */
   readonly backing: string | null;
 }
 

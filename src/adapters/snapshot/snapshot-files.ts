@@ -7,7 +7,7 @@ import { z } from 'zod';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 
-/** The start time tells a process from a later one with its pid. */
+/** The start time distinguishes a process from a later one with its pid. */
 const processSchema = z.object({ pid: z.int().min(2), startedAt: z.string() });
 const usersSchema = z.object({ readers: z.array(processSchema), servers: z.array(processSchema) });
 
