@@ -43,7 +43,7 @@ export class Fleet {
     return this.state.data.sequence;
   }
 
-  /** Returns what there is to tell; null: the entry does not follow the last one, and nothing has changed. */
+  /** Returns the notes for the journal; null: the entry does not follow the last one, and nothing has changed. */
   apply(entry: FleetEntry, token: Token): FleetNote[] | null {
     const { state } = this;
     if (entry.sequence !== state.data.sequence + 1) return null;
@@ -110,7 +110,7 @@ export class Fleet {
       case 'order': {
         if (state.answerTo(command.id) !== undefined) return;
         state.answer(command.id, carryOut(state, command.order));
-        // VMs have no say in whether a host takes part.
+        // VMs do not affect whether a host takes part.
         if (!command.order.type.endsWith('-vm')) this.hosts.settleAll();
         return;
       }

@@ -1,9 +1,9 @@
 /**
- * What is done about a host that is not well: its neighbours are asked, then it is reset, then switched off. The states and what leads from one
- * to the next are in host-states.ts; here is when.
+ * The policy for an unhealthy host: its neighbours are asked, then it is reset, then powered off.
+ * host-states.ts defines the states and transitions; this file decides when they fire.
  *
- * Power is switched only if nothing speaks against it: when many hosts fail at once the network is to blame, and a host may have the last
- * copy of a VM. What has been ordered is never ordered again before its outcome is known.
+ * Power is switched only if that is safe: when many hosts fail at once, the network is the likely cause, and
+ * a host may have the last replica of a VM. An action is never repeated before its outcome is known.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -14,7 +14,7 @@ import type { FleetState } from './state.js';
 import { isSameToken } from './types.js';
 import type { Activity, FindingOf, HostAction, HostRecord, Token } from './types.js';
 
-/** Between attempts at a power control that fails: doubles from the first to the second. */
+/** The retry delay for a failing BMC doubles from the first value up to the second. */
 const powerRestMinMs = 2_000;
 const powerRestMaxMs = 60_000;
 
@@ -44,7 +44,7 @@ export class HostPolicy {
     host.healthy = passed;
     host.silentSince = passed ? null : (host.silentSince ?? this.state.time);
     if (passed && boot !== null) host.boot = boot;
-    // What is under way is waited for: its outcome tells what comes next.
+    // Waits for the pending action, whose outcome decides the next step.
     if (host.action !== null) return;
     if (passed) this.fire(host, 'HealthCheckPassed', 'it answers');
     else this.fire(host, 'HealthCheckFailed', detail);
@@ -56,7 +56,7 @@ export class HostPolicy {
     const { samples } = host;
     this.note(host, `neighbours: ${activity} (${detail})`);
     if (!canTell(this.state, host, activity)) return this.inVain(host, `activity unknown: ${detail}`);
-    // Now somebody can tell: no reason to ask seldom, unless the answer will not count.
+    // A neighbour has a conclusive answer, so the back-off ends, unless the answer will not count.
     if (this.spares(host) === null) samples.vain = 0;
     samples.taken++;
     if (activity !== 'active') samples.failed++;
@@ -101,7 +101,7 @@ export class HostPolicy {
     this.note(host, `${action.kind === 'reset' ? 'reset' : 'switching off'}: ${detail}`);
     const worked = action.kind === 'off' ? says === 'off' : done;
     if (worked) {
-      // Whatever it said last, it said before.
+      // Its last health result predates this action.
       host.healthy = host.silentSince = null;
       if (action.kind === 'reset') return this.fire(host, 'Recovered', 'it was reset');
       return this.fire(host, 'Fenced', 'its BMC reports Off');
@@ -196,7 +196,10 @@ export class HostPolicy {
     return null;
   }
 
-  /** A host that takes no part tells of a network that fails like any other, but not for ever: it may be off for good. */
+  /**
+   * A host that is not managed is also evidence of a network failure, but only for a while: it may be off for
+   * good.
+   */
   private isSign({ state, silentSince }: HostRecord): boolean {
     const takesNoPart = state === 'Disabled' || state === 'Ineligible';
     return takesNoPart && silentSince !== null && this.state.time - silentSince <= signMs;
@@ -237,7 +240,7 @@ export class HostPolicy {
   }
 }
 
-/** Whether neighbours that say so know that the host is at work, or that it is not. */
+/** Whether the neighbours' answer is conclusive about the host's activity. */
 export function canTell({ vms }: FleetState, { name }: HostRecord, activity: Activity): boolean {
   if (activity !== 'silent') return activity !== 'unknown';
   // Where no VM is, nothing can be at work without a sign; and one that another host can start is safe when this one is off.

@@ -44,7 +44,7 @@ export type HostEvent = (typeof hostEvents)[number];
 type Row = Readonly<Partial<Record<HostEvent, HostState>>>;
 
 const off: Row = { Disabled: 'Disabled', Ineligible: 'Ineligible' };
-/** Before its power is switched it is looked at once more: it is at work, or nobody can tell. */
+/** The last check before its power is switched has found it active, or was inconclusive. */
 const spared: Row = {
   ActivityCheckFailureUnderThresholdRatio: 'Degraded',
   TooFewActivityCheckSamples: 'Suspect',
@@ -89,7 +89,7 @@ export const transitions: Readonly<Record<HostState, Row>> = {
     HealthCheckPassed: 'Available',
     ...spared,
   },
-  // What has been switched off stays so for us until somebody has switched it on.
+  // A fenced host stays fenced until it is seen to be powered on again.
   Fenced: { Disabled: 'Disabled', HealthCheckPassed: 'Ineligible', HealthCheckFailed: 'Fenced' },
 };
 

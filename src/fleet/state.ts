@@ -10,7 +10,7 @@ const answersMax = 1000;
 /** Plain data: a snapshot of the log holds it as it is. */
 export interface FleetData {
   sequence: number;
-  /** Grows by what entries say has passed; it stands while nobody leads. */
+  /** Advances by the elapsed time that entries record, so it stops while there is no primary. */
   time: Milliseconds;
   readonly hosts: Record<string, HostRecord>;
   readonly vms: Record<string, VmRecord>;
@@ -59,7 +59,7 @@ export class FleetState {
     return this.hosts.filter((other) => other.cluster === cluster && other.name !== name);
   }
 
-  /** Some scope says on, and none says off. */
+  /** At least one scope is switched on, and none is switched off. */
   isSwitchedOn(host: HostRecord): boolean {
     const said = scopesOf(host).map((scope) => this.data.switches[keyOf(scope)]);
     return said.includes(true) && !said.includes(false);

@@ -1,6 +1,7 @@
 /**
- * The vocabulary of a fleet: what its log says, and what follows from it. All members of the manager apply the same entries to the same
- * state, so nothing here depends on who applies them, or when: time is what the entries say has passed.
+ * The types of a fleet: its log entries, and the state that follows from them. All members of the manager
+ * apply the same entries to the same state, so nothing depends on which member applies them, or when. Even
+ * time comes from the entries.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import type { Op, View } from '../wire/viewstamp.js';
@@ -33,9 +34,9 @@ export interface HostSpec {
   readonly reach: string;
   /** Its address on the replicas' network. */
   readonly address: string;
-  /** Its power control, as a URL without a password; null: it has none, and is never fenced. */
+  /** Its BMC, as a URL without a password; null: it has none, and is never fenced. */
   readonly power: string | null;
-  /** Of its power control, sealed; null: it needs none. */
+  /** The BMC's password, encrypted; null: it needs none. */
   readonly password: string | null;
   /** For guests. */
   readonly memoryMiB: number;
@@ -71,7 +72,7 @@ export interface VmSpec {
   readonly needs?: Needs | undefined;
   /** Its replicas are in different ones, as far as there are any. */
   readonly spread: 'rack' | 'zone';
-  /** Of a VM with one replica: its falcon.json, by which another host can start it. null: nobody can. */
+  /** Of a VM with one replica: its falcon.json, by which another host can start it. null: no other host can. */
   readonly home: string | null;
   readonly members: readonly VmPlace[];
 }
@@ -82,19 +83,26 @@ export interface VmPlace {
 }
 
 /**
- * serves: clients hear it. whole: it could take over, or is a spare of a fully protected VM. filling: it runs, and has no whole guest yet. away: the
- * others do not hear it. stopped: it runs, and the VM is deliberately powered off.
+ * A member's state:
+ * - serves: it serves clients.
+ * - whole: it is eligible for a failover, or is a spare of a fully protected VM.
+ * - filling: it runs, and has no consistent guest yet.
+ * - away: the other members cannot reach it.
+ * - stopped: it runs, and the VM is deliberately powered off.
  */
 export const memberStates = ['serves', 'whole', 'filling', 'away', 'stopped'] as const;
 export type MemberState = (typeof memberStates)[number];
 
 /**
- * Neighbours saw the host or its VMs at work; they saw that these are not; nothing there answers them, and they have nothing in common with it by which
- * they could tell; or they do not know.
+ * What a host's neighbours observe:
+ * - active: the host or its VMs are running.
+ * - inactive: they are not.
+ * - silent: nothing answers, but the neighbours share nothing with the host that would prove a failure.
+ * - unknown: there is no result.
  */
 export type Activity = 'active' | 'inactive' | 'silent' | 'unknown';
 
-/** What a power control says of its host. */
+/** The power state that a BMC reports. */
 export type Power = 'on' | 'off' | 'unknown';
 
 /** What an operator asks for. */
@@ -104,7 +112,7 @@ export type Order =
   | { readonly type: 'add-vm'; readonly vm: VmSpec }
   | { readonly type: 'remove-vm'; readonly vm: string }
   | { readonly type: 'switch'; readonly scope: Scope; readonly on: boolean }
-  /** null: what a wider scope says. */
+  /** null: inherit from a wider scope. */
   | { readonly type: 'set'; readonly scope: Scope; readonly name: string; readonly value: number | null }
   | { readonly type: 'maintain'; readonly host: string; readonly on: boolean };
 
@@ -124,7 +132,7 @@ export type Finding =
       readonly activity: Activity;
       readonly detail: string;
     }
-  /** How an action on a host's power has ended, and what its control said last. */
+  /** The outcome of a power action, and the last state that the BMC reported. */
   | {
       readonly type: 'power';
       readonly host: string;
@@ -167,7 +175,7 @@ export type FleetCommand =
   | Finding
   | { readonly type: 'tick' };
 
-/** All there are. Whoever reads another one knows that it does not know the fleet. */
+/** The complete list. A member that reads another type knows that its state is incomplete. */
 export const commandTypes: readonly FleetCommand['type'][] = [
   ...(['order', 'health', 'activity', 'power', 'spared', 'vm-seen', 'moved', 'tick'] as const),
 ];
@@ -194,7 +202,7 @@ export interface HostRecord extends HostSpec {
   samples: { taken: number; failed: number; vain: number };
   /** Resets since it was well. */
   resets: number;
-  /** At its power control, since the last that worked. */
+  /** Attempts at its BMC since the last successful one. */
   attempts: number;
   /** What the state waits for; null: for nothing that time brings. */
   dueAt: Milliseconds | null;
@@ -218,11 +226,14 @@ export interface VmRecord extends Omit<VmSpec, 'members'> {
   action: VmAction | null;
   /** In which run of its host the member that serves was seen first. */
   boot: string | null;
-  /** Why it has not as many copies as it should, and none is being made; null: it has, or one is. */
+  /** Why it has too few replicas, and none is being created; null: it has enough, or one is. */
   lacks: string | null;
   /** After an attempt that failed. */
   restUntil: Milliseconds;
-  /** Hosts that have not given it a copy lately, and what came of the last of them; null: nothing went wrong since all were copies. */
+  /**
+   * Hosts on which a new replica has failed lately, and the last such failure; null: none since all members
+   * were in sync.
+   */
   avoids: string[];
   /** When those are tried again, since there is no other; null: there may be. */
   forgivenAt: Milliseconds | null;
@@ -230,8 +241,9 @@ export interface VmRecord extends Omit<VmSpec, 'members'> {
 }
 
 /**
- * The member `node` gets the host `to`. replace: `from` is gone, or is `to` and starts it again. move: it is well, and ends its replica first. restart: the VM has this member
- * alone, and it runs nowhere: `from` is switched off, or has booted anew and is `to`.
+ * The member `node` gets the host `to`. replace: `from` is gone, or is `to` and starts it again. move: `from`
+ * is healthy, and ends its replica first. restart: the VM has this member alone, and it runs nowhere: `from`
+ * is switched off, or has rebooted and is `to`.
  */
 export interface VmAction {
   readonly kind: 'replace' | 'move' | 'restart';

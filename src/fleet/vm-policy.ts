@@ -1,7 +1,7 @@
 /**
- * VMs have as many copies as they should. A replica whose host is gone gets a successor on another host while the VM goes on: the old one was
- * only heard under a lease, so nothing has to be switched off for that. A VM with one replica is another matter: it starts elsewhere only
- * when its host is fenced.
+ * Keeps each VM at its wanted number of replicas. A replica whose host is gone is replaced on another host
+ * while the VM runs. The old one could serve only under a lease, so no fencing is needed. A VM with a single
+ * replica is different: it starts elsewhere only after its host is fenced.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
@@ -17,7 +17,7 @@ const restMs = 10_000;
 const retryMs = 60_000;
 /** A replica that has ended on a host that is well was to come back by itself by then. */
 const endedMs = 120_000;
-/** A replica that is no copy by then does not become one by itself. */
+/** A replica that is not in sync by then will not get there by itself. */
 const fillMs = 600_000;
 
 /** No run of a host has this name: the member was started, and not seen since. */
@@ -35,11 +35,11 @@ export class VmPolicy {
     this.token = token;
   }
 
-  /** What its replicas say of themselves and of each other, and where they are. */
+  /** Applies what its replicas report of themselves and of each other, and their locations. */
   seen(vm: VmRecord, { members }: FindingOf<'vm-seen'>): void {
     vm.members = vm.members.map((member) => {
       const now = members.find(({ node }) => node === member.node);
-      // One that is on its way is heard of when it has come.
+      // A member that is moving is updated when the move has finished.
       if (now === undefined || vm.action?.node === member.node) return member;
       if (now.host === member.host && now.state === member.state) return member;
       const place = now.host === member.host ? member.host : `${now.host}, not ${member.host}`;
@@ -135,8 +135,9 @@ export class VmPolicy {
   }
 
   /**
-   * A VM with one replica runs on one host or on none. It starts elsewhere only when its host is switched off for sure, and anew on its own host only
-   * when that has booted since and is well. No host starts it by itself.
+   * A VM with one replica runs on at most one host. It starts elsewhere only when its host is confirmed to be
+   * off, and restarts on its own host only when that has rebooted and is healthy. No host starts it by
+   * itself.
    */
   private tickAlone(vm: VmRecord, member: MemberRecord): void {
     const host = this.state.host(member.host);
@@ -156,14 +157,14 @@ export class VmPolicy {
         'restart',
         nextHost(this.state, vm, [], [host.name, ...vm.avoids], host.cluster),
       );
-    // What has ended there while the host went on may be somebody's wish.
+    // If the host has not rebooted, the VM may have been stopped on purpose.
     if (host.healthy === true && vm.boot !== null && host.boot !== vm.boot)
       return this.give(vm, member, 'restart', host);
     const reason = host.healthy === true ? 'its replica has exited there' : 'which is silent, and not fenced';
     this.lacks(vm, `it has one replica, on ${host.name}: ${reason}`);
   }
 
-  /** Whom it waits for; null: for nobody, or not for long. */
+  /** The member that it waits for; null: none, or not for long. */
   private unfilled({ members }: VmRecord, leaving: readonly MemberRecord[]): string | null {
     const { time } = this.state;
     const late = members.find(({ state, since }) => state === 'filling' && time >= since + fillMs);
@@ -247,12 +248,12 @@ export class VmPolicy {
   }
 }
 
-/** Nobody is taken from a VM that has no copy to spare. */
+/** No member is moved while another member of its VM is out of sync. */
 function othersAreWhole({ members }: VmRecord, leaving: MemberRecord): boolean {
   return members.every((one) => one === leaving || isCopy(one));
 }
 
-/** It could take over, or serves, or has nothing to do because the VM is stopped. */
+/** It serves, is eligible for a failover, or is idle because the VM is stopped. */
 export function isCopy({ state }: MemberRecord): boolean {
   return state === 'serves' || state === 'whole' || state === 'stopped';
 }

@@ -1,4 +1,4 @@
-/** The power control of a host, by its URL. */
+/** The BMC client of a host, by its URL. */
 import type { HostRecord } from '../fleet/types.js';
 import { FalconError } from '../lib/errors.js';
 import { IpmiPower } from './ipmi.js';

@@ -1,6 +1,7 @@
 /**
- * The fleet as the log of its manager tells it. Every member applies the same entries, and the state is nothing but what they add up to: a
- * replica that starts again reads its log, and one whose log begins anew waits for a snapshot, which is an entry as well.
+ * The fleet's state, derived from the manager's log. Every member applies the same entries, and there is no
+ * other state. A restarted replica rereads its log. One whose log was restarted from a base waits for a
+ * snapshot, which is an entry too.
  */
 import { pack, unpack } from 'msgpackr';
 
@@ -63,7 +64,7 @@ export class FleetLog {
     this.take(entry);
   }
 
-  /** The log begins anew: what it passes over is known to others alone. */
+  /** The log restarts from a base, so only other members know the skipped entries. */
   passedOver(): void {
     this.found = [];
     this.parts = [];

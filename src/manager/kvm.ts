@@ -1,6 +1,6 @@
 /**
- * Real hosts, by ssh: their health is that `falcon-host` answers there, their activity what neighbours hear of them. Members of VMs are moved by
- * `falcon-host` on a host that has the VM.
+ * Real hosts, over ssh. A host is healthy if `falcon-host` answers there, and active if its neighbours
+ * observe it. `falcon-host` moves a VM's members, on a host that has the VM.
  */
 import { join } from 'node:path';
 
@@ -19,8 +19,8 @@ import { NotStartedError, UncertainError } from './providers.js';
 import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
 
 /**
- * A session that has been silent so often is made anew: the host may have booted since. One that has not answered yet may still be starting, which takes
- * a busy host longer than several checks.
+ * A session is reopened after this many timeouts, since the host may have rebooted. One that has not answered
+ * yet may still be starting, which takes a busy host longer than several checks.
  */
 const silencesMax = 3;
 const silencesAtStartMax = 15;
@@ -75,7 +75,7 @@ export class KvmHosts implements HostProvider, VmProvider {
     const leaders = statuses.filter((one) => one !== null).filter(speaksForAll);
     const primary = leaders.sort((a, b) => b.view - a.view)[0] ?? null;
     return vm.members.map(({ node, host }, i) => {
-      // A move that was given up may have been done after all.
+      // A move that was aborted may have been done after all.
       const address = primary?.peers.find(({ name }) => name === node)?.address ?? '';
       return {
         node,
@@ -97,7 +97,8 @@ export class KvmHosts implements HostProvider, VmProvider {
     const asked = { cluster: vm.cluster, node: helper.node };
     const config = await this.session(from.reach).request('config', asked, bounds.adminSlowMs);
     signal.throwIfAborted();
-    // How far its copy is, is seen once it has started. The primary before may have come so far, or half as far: the others know the new place, and nothing is there.
+    // Its initial sync is tracked once it has started. The previous primary may have completed this step, or
+    // half of it: the other members know the new host, but nothing is there.
     const { nodes } = parseConfig(config);
     const isKnown = nodes.some(({ name, address }) => name === node && address === target.address);
     const isThere = isKnown && (await this.hasPart(target, vm.cluster));

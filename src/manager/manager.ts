@@ -1,6 +1,6 @@
 /**
- * The manager of a fleet, as one of its members runs it. The log says how the fleet is and what is to be done; the primary finds out and does,
- * and what comes of that goes into the log again. So whoever leads next knows what was under way.
+ * One member of a fleet's manager. The log holds the fleet's state and the pending actions. The primary
+ * observes and acts, and appends the results to the log, so the next primary knows what was in progress.
  */
 import { randomUUID } from 'node:crypto';
 
@@ -39,7 +39,7 @@ import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js
 
 export interface ManagerPorts {
   now(): Milliseconds;
-  /** The view in which this member may act: it leads, under a lease that lives. null: it may not. */
+  /** The view in which this member may act: it leads, under a valid lease. null: it may not. */
   leads(): View | null;
   propose(payload: Uint8Array): void;
   /** `at`: the same on every member, in milliseconds since 1970. */
@@ -50,7 +50,7 @@ export interface ManagerPorts {
   readonly controlOf: ControlOf;
 }
 
-/** Of what somebody else has said, in the log and in the story. */
+/** Limits external text in the log and in the journal. */
 const detailMaxChars = 300;
 
 const recheckPollMs = 20;
@@ -90,7 +90,7 @@ export class Manager {
   private readonly lookedAt = new Map<string, Milliseconds>();
   /** When each host's last successful health check began. */
   private readonly answeredAt = new Map<string, Milliseconds>();
-  /** What this member has begun, also before it led anew. */
+  /** The actions that this member has started, also in its earlier views. */
   private readonly begun = new Set<string>();
   private readonly power = new PowerActions();
   private readonly fillingSince = new Map<string, Milliseconds>();
@@ -192,7 +192,7 @@ export class Manager {
     this.propose();
   }
 
-  // ---- what goes into the log: one entry after the other, since each says which one it follows
+  // ---- appending to the log: one entry at a time, since each names its predecessor
 
   /** False: there is no room for it now. */
   private find(finding: Finding): boolean {
@@ -210,7 +210,7 @@ export class Manager {
     const now = this.ports.now();
     if (this.proposed?.isOver() === true) this.proposed = null;
     if (this.proposed !== null) {
-      // A log without room takes no entry, and does not say so.
+      // A full log drops an entry silently.
       if (now - this.proposed.at < bounds.fleetProposalMs) return;
     } else if (this.log.bytesSince > bounds.snapshotEveryBytes) {
       const { snapshots } = this.log;
@@ -287,7 +287,7 @@ export class Manager {
     });
   }
 
-  /** Copies are renewed when they differ, which takes a moment: that is told only if it lasts. */
+  /** A diverged replica resyncs briefly, so that state is reported only if it lasts. */
   private calmed(vm: VmRecord, seen: readonly SeenMember[]): SeenMember[] {
     return seen.map((member) => {
       const key = `${vm.name} ${member.node}`;
@@ -413,9 +413,9 @@ export class Manager {
     });
   }
 
-  /** One that sees it at work is enough. Who cannot tell does not count. */
+  /** One neighbour that sees activity is enough. Inconclusive answers do not count. */
   private async askNeighbours(fleet: Fleet, host: HostRecord, signal: AbortSignal): Promise<Seen> {
-    // Those that have a VM in common with it would hear it.
+    // Hosts that share a VM with it would receive from it.
     const placed = fleet.state.vms.map(({ members }) => members.map((member) => member.host));
     const common = new Set(placed.filter((hosts) => hosts.includes(host.name)).flat());
     const asked = fleet.state
@@ -473,11 +473,11 @@ function keyOf(task: Task): string {
   return `${task.type} ${name} ${tokenText(task.action.token)}`;
 }
 
-/** A provider that forgets its signal holds nobody up. */
+/** A provider that ignores its signal must not block the manager. */
 function inTime<T>(work: Promise<T>, limit: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
     const late = (): void => reject(new Error('no answer in time'));
-    // Also of what comes too late somebody must hear.
+    // A rejection that comes too late must be handled too.
     work.then(resolve, reject).finally(() => limit.removeEventListener('abort', late));
     if (limit.aborted) late();
     else limit.addEventListener('abort', late, { once: true });

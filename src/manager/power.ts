@@ -1,6 +1,6 @@
 /**
- * Switching power, so that the outcome can be relied on. Off is a host only when its control says so, whatever it has answered to the order. A
- * reset that another primary may have ordered is not ordered again.
+ * Switches power with a reliable outcome. A host counts as off only when its BMC reports that state, whatever
+ * it replied to the request. A reset that another primary may have requested is not repeated.
  */
 import type { HostRecord, Power, Token } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';

@@ -1,6 +1,7 @@
 /**
- * What the manager needs of hosts, VMs and power controls. Adding a kind of host is one HostProvider, a kind of power control one PowerControl;
- * docs/internals/fleet.md has an example. All of them are asked by one member at a time, and `signal` tells when their answer is of no use any more.
+ * What the manager needs of hosts, VMs and BMCs. A new kind of host is one HostProvider, and a new kind of
+ * BMC one PowerControl; docs/internals/fleet.md has an example. Only one member at a time calls them, and
+ * `signal` aborts a call whose result is no longer needed.
  */
 import type {
   Activity,
@@ -15,7 +16,7 @@ import type {
 export interface HostProvider {
   /** Resolves if the host is well, with what differs after each of its starts (null: not known). Rejects with the reason if it is not. */
   health(host: HostRecord, signal: AbortSignal): Promise<string | null>;
-  /** What `neighbour` sees of `host`, of which nothing is heard. */
+  /** What `neighbour` observes of the unreachable `host`. */
   activity(host: HostRecord, neighbour: HostRecord, signal: AbortSignal): Promise<Activity>;
 }
 
@@ -34,7 +35,7 @@ export class UncertainError extends Error {}
 export class NotStartedError extends Error {}
 
 export interface VmProvider {
-  /** Where each member is, and how. Whoever cannot be asked, and is not heard by the others, is away. */
+  /** Each member's host and state. A member that neither answers nor is reachable by the others is away. */
   look(vm: VmRecord, hosts: Hosts, signal: AbortSignal): Promise<readonly SeenMember[]>;
   /**
    * Gives a member its new host. It may have been begun before, by another primary. Nothing may be done any more when `signal` has fired. Rejects with
@@ -44,7 +45,7 @@ export interface VmProvider {
 }
 
 export interface PowerControl {
-  /** What the control itself says now; `unknown` if it does not say. */
+  /** The state that the BMC reports now; `unknown` if it reports none. */
   status(signal: AbortSignal): Promise<Power>;
   off(signal: AbortSignal): Promise<void>;
   reset(signal: AbortSignal): Promise<void>;

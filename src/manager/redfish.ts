@@ -1,6 +1,6 @@
 /**
- * Power by Redfish: `redfish://USER@ADDRESS[:PORT][?insecure=true][&system=ID]`. `insecure`: whoever has the address
- * is taken for the control, whatever its certificate says, as most controls come with one that nobody has signed.
+ * Power by Redfish: `redfish://USER@ADDRESS[:PORT][?insecure=true][&system=ID]`. `insecure` skips the
+ * certificate check, since most BMCs ship with a self-signed one. Any host at that address is then trusted.
  */
 import { isRecord } from '../api/schema.js';
 import type { Power } from '../fleet/types.js';

@@ -1,6 +1,6 @@
 /**
- * Passwords of power controls in the log: sealed with a key that comes from the secret of the manager's cluster, so that a log or a snapshot that is
- * given away tells none.
+ * Encrypts BMC passwords for the log, with a key derived from the secret of the manager's cluster, so that a
+ * shared log or snapshot reveals none.
  */
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
 

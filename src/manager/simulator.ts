@@ -1,6 +1,7 @@
 /**
- * Hosts that exist as a file each: what they answer, and what becomes of them when their power is switched. For tests through the real command
- * line, and for trying thresholds. The file is JSON, may be edited at any time, and remembers each order to the power control.
+ * Hosts that exist as a file each: what they answer, and what becomes of them when their power is switched.
+ * For tests through the real command line, and for trying thresholds. The file is JSON, may be edited at any
+ * time, and remembers each order to the BMC.
  */
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 
@@ -16,10 +17,10 @@ export interface SimulatedHost {
   readonly power: Power;
   /** broken: it does not come back from a reset. */
   readonly broken: boolean;
-  /** refuses: wrong password. lies: it says that it has done what it has not. hangs: no answer. */
+  /** refuses: wrong password. lies: it reports success without acting. hangs: no answer. */
   readonly control: 'obeys' | 'refuses' | 'lies' | 'hangs';
   readonly boots: number;
-  /** Orders to its power control, in their order. */
+  /** The requests to its BMC, oldest first. */
   readonly orders: readonly string[];
   /** How long a replica takes to come to it. */
   readonly moveMs: number;
@@ -41,7 +42,7 @@ export function changeSimulated(path: string, change: Partial<SimulatedHost>): v
   renameSync(unfinished, path);
 }
 
-/** Until whoever asked has given up. */
+/** Until the caller aborts. */
 function hang(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => {
     const end = (): void => reject(new Error('no answer in time'));
