@@ -1,6 +1,7 @@
 /**
- * Asked by a package before it is unpacked: whether the replica that runs on this host could go on with the others once it is started from it. A
- * host that boots starts what is installed, and a member that the others do not understand is a copy less.
+ * Run by a package before it is unpacked: whether the replica on this host could rejoin its cluster after a
+ * restart with the new version. A host that boots starts what is installed, and an incompatible member is a
+ * lost replica.
  *   accepts DIR NODE VERSION FORMATS: exit code 3 if it could not
  */
 import { openCluster } from '../hosts/open-cluster.js';

@@ -73,7 +73,7 @@ export interface Command {
   readonly operand?: string;
   /** The operand may be given several times, and Options.all(name) has it. */
   readonly repeatsOperand?: true;
-  /** There is no DIR: its options say what it is about. */
+  /** There is no DIR: its options name its subject. */
   readonly placeless?: true;
   /** It makes DIR, so DIR is never the name of a known VM. */
   readonly creates?: true;
@@ -81,7 +81,7 @@ export interface Command {
   readonly place?: string;
   /** The exit code for a wrong command line, where a convention asks for another than the usual one. */
   readonly usageExit?: number;
-  /** Returns the exit code; trouble is thrown as FalconError. */
+  /** Returns the exit code; errors are thrown as FalconError. */
   run(directory: string, options: Options, output: Output): Promise<number>;
 }
 
@@ -137,7 +137,7 @@ function checkChoice(command: Command, name: string, spec: OptionSpec, value: un
   throw usage(command, `--${name} must be ${spec.choices.join(' or ')}, not ${JSON.stringify(value)}`);
 }
 
-/** Node's own messages go on to explain; one sentence is enough here. */
+/** Node's own messages add an explanation. One sentence is enough here. */
 function firstSentence(message: string): string {
   return (message.split(/\. |\n/)[0] ?? message).replace(/\.$/, '');
 }

@@ -92,7 +92,7 @@ export const machineOptions = {
   },
 } as const satisfies OptionSpecs;
 
-/** What `machineOptions` say of the VM. Errors: USAGE, CONFIG_INVALID. */
+/** The VM that `machineOptions` describe. Errors: USAGE, CONFIG_INVALID. */
 export function describeMachine(options: Options): {
   readonly qemu: string | null;
   readonly accelerator: string;
@@ -138,7 +138,7 @@ export function addressOf(
   return parseAddress(options.value('address') ?? '10.77.1.10/24');
 }
 
-/** Says where the options will not do what they seem to. */
+/** Warns of options that will not do what they seem to. */
 export function noteAssumptions(options: Options, { say }: Output): void {
   const hosts = options.all('host').length + options.all('witness').length;
   if (hosts > 0 && options.isTyped('nodes') && Number(options.value('nodes')) !== hosts)

@@ -1,4 +1,4 @@
-/** The options that say how a repository takes a backup. */
+/** The options that control how a repository takes a backup. */
 import { basename } from 'node:path';
 
 import { mebibyte } from '../lib/disks.js';

@@ -78,7 +78,7 @@ export function headLines(config: ClusterConfig, rows: readonly StatusRow[]): st
   ];
 }
 
-/** Hosts that differ cannot make copies of each other. */
+/** Hosts that differ cannot resync each other. */
 function hardwareLines(rows: readonly StatusRow[]): string[] {
   const kinds = new Map<string, string[]>();
   for (const { node, hardware } of answered(rows)) {
@@ -250,7 +250,7 @@ function takeoverLines(rows: readonly StatusRow[]): string[] {
   });
 }
 
-/** On a primary whose output waits for copies. */
+/** On a primary whose output waits for checkpoints. */
 function releaseLines({ node, role, release }: ReplicaStatus): string[] {
   const { mode, inSync, waitsMs, waitP50Ms, waitP99Ms, copies } = release;
   if (mode === 'immediate' || role !== 'primary') return [];

@@ -1,4 +1,7 @@
-/** The output of `falcon status`: for each host its role, whether it could take over, and what is wrong. */
+/**
+ * The output of `falcon status`: for each host its role, whether it is eligible for a failover, and what is
+ * wrong.
+ */
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { memberIn, verdictOf } from '../api/admin/protection.js';
 import type { GuestState, ReplicaStatus, StatusRow } from '../api/admin/status.js';
@@ -60,8 +63,8 @@ export function statusSummary(
 }
 
 /**
- * Breaks a long line at spaces. A command at its end stays whole, to be pasted. No line gets `primary` as its second word, which
- * scripts look for.
+ * Breaks a long line at spaces. A command at its end is not broken, to be pasted. No line gets `primary` as
+ * its second word, which scripts look for.
  */
 export function folded(line: string): string[] {
   const [, prose = line, command] = /^(.*?[.:]) ((?:Run: )?(?:falcon|ip netns) .*)$/.exec(line) ?? [];
@@ -109,7 +112,7 @@ function problemOf(
   return problemTexts[standing] ?? (votes ? '-' : 'it does not follow the log');
 }
 
-/** Those that do not heal by themselves. */
+/** Link faults that do not recover by themselves. */
 function linkFaults({ node, peers }: ReplicaStatus): string[] {
   return peers.flatMap(({ name, state, refused, trouble }) => {
     if (state === 'down' && refused != null)

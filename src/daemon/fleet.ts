@@ -61,7 +61,7 @@ export class FleetMember implements LogReader {
       leads: () => this.leads(),
       propose: (payload) => this.plane?.propose(entryKinds.command, payload),
       tell: (note, token, at) => {
-        // What a replica finds in its log when it starts has been told.
+        // Entries that were in the log at the start have been journaled already.
         if (token.op > lastOp) this.journal.write({ at: new Date(at).toISOString(), ...note, ...token });
       },
       log: (level, text) => logger[level](text),
@@ -120,7 +120,7 @@ export class FleetMember implements LogReader {
     this.manager.log.passedOver();
   }
 
-  /** The gate is open while the lease lives: what clients of a VM may hear, a fleet may feel. */
+  /** The gate is open only under the lease, which fences actions on the fleet as it does a VM's output. */
   private leads(): number | null {
     const { engine, plane } = this;
     if (engine?.role !== 'primary' || plane === null || !engine.serves) return null;
@@ -151,7 +151,7 @@ export class FleetMember implements LogReader {
     );
   }
 
-  /** What the power control of a host says that is to be added. Errors: CHANGE_REFUSED if it says nothing. */
+  /** Queries the BMC of a host that is about to be added. Errors: CHANGE_REFUSED if it does not answer. */
   private async tryPower(host: HostSpec): Promise<string> {
     const refuse = (why: string): never => {
       throw new FalconError('CHANGE_REFUSED', `its BMC does not respond: ${why}`);

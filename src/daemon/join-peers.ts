@@ -78,8 +78,8 @@ export async function joinPeers({
 }
 
 /**
- * A replica that has restarted does not vote for a lease, of its own length. The run before may have promised a longer one: nobody is
- * met before that has passed.
+ * A restarted replica does not vote for one lease of its current length. The previous run may have promised a
+ * longer one, so no peer is connected until that has expired.
  */
 async function outliveLease(memory: Memory, boundMs: number): Promise<void> {
   const before = memory.boundMs;

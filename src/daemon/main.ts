@@ -102,7 +102,7 @@ async function runReplica(
   }
 }
 
-/** Standard error goes where standard output does: what ends a process is said there. */
+/** Standard error follows standard output, because fatal errors are printed there. */
 async function reopen(log: BoundedLog, logger: Logger): Promise<void> {
   const { redirect } = loadNative();
   const outputs = sameFile(1, 2) ? [1, 2] : [1];

@@ -100,7 +100,7 @@ export class Parts {
   readonly warn = (text: string): void => this.logger.warn(text);
   private readonly logNamed: EnginePorts['log'] = (level, text, fields) =>
     this.logger[level](this.names.inFields(fields ?? {}), this.names.in(text));
-  /** For what the engine calls: the journal, counters, and the mail of other side jobs. */
+  /** For what the engine calls: the journal, counters, and the messages of other side jobs. */
   private readonly reporting = new SideJob('reporting', this.warn);
   private readonly notifier: Notifier;
 
@@ -309,13 +309,14 @@ export class Parts {
   }
 
   private async keepSafety(state: SafetyState): Promise<void> {
-    // Before the first entry that is not forced.
+    // Must precede the first entry that is not fsynced.
     if (!forces(state)) await this.log.forced.writes();
     try {
       if (state.next === null)
         await this.stored.running.change((before) => withSafety(before, state.inForce));
     } catch (error) {
-      // What is remembered fits the settings before and behind the change: the next start learns which are in force.
+      // The stored state is valid with both the old and the new settings. The next start learns which are in
+      // force.
       return this.warn(`falcon.json keeps the settings that it has: ${messageOf(error)}`);
     }
     await this.stored.memory.keepSafety(state);
@@ -352,7 +353,7 @@ export class Parts {
   }
 }
 
-/** "CODE detail", as the data plane and the engine say why a replica must stop. */
+/** Parses "CODE detail", the form in which the data plane and the engine report a fatal error. */
 function failure(why: string): FalconError {
   const space = why.indexOf(' ');
   const [code, detail] = space < 0 ? [why, ''] : [why.slice(0, space), why.slice(space + 1)];

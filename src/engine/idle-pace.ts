@@ -90,7 +90,7 @@ export class IdlePace {
   }
 
   /**
-   * Whether this tick should evaluate all members' state. `urgent` forces that, but leaves the replica idle.
+   * Whether this tick should evaluate all members' state. `urgent` demands that, but leaves the replica idle.
    */
   isDue(now: Milliseconds, activity: Activity, urgent: boolean): boolean {
     if (this.isIdle(now, activity) && !urgent && now - this.ranAt < this.reportIntervalMs) return false;

@@ -9,7 +9,10 @@ export const severities = ['corrected', 'recoverable', 'fatal'] as const;
 export type Severity = (typeof severities)[number];
 
 export interface Observation {
-  /** Who says so: `kernel log`, `kernel trace`, `log disk`, `link`, `QEMU`, `probe`, `replies`, or a program of the operator's. */
+  /**
+   * The reporter: `kernel log`, `kernel trace`, `log disk`, `link`, `QEMU`, `probe`, `replies`, or a program
+   * of the operator's.
+   */
   readonly source: string;
   readonly scope: Scope;
   readonly severity: Severity;
@@ -21,7 +24,12 @@ export interface Observation {
 }
 
 /**
- * note: nothing. leave: another member leads. freeze: the guest stands for good, and another goes on. heal: the guest is made a copy of
- * another's. boot: all guests boot anew. mend: the host counts like others again.
+ * The guard's decisions:
+ * - `note`: no action.
+ * - `leave`: another member becomes the primary.
+ * - `freeze`: the guest is paused permanently, and another one continues.
+ * - `heal`: the guest is resynced.
+ * - `boot`: all guests reboot.
+ * - `mend`: the host counts as healthy again.
  */
 export type Decision = 'note' | 'leave' | 'freeze' | 'heal' | 'boot' | 'mend';

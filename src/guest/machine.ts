@@ -43,8 +43,8 @@ export function machineDigest(fixed: string, { disks, drives, rescue, unplugged 
 const descriptionMaxChars = 200;
 
 /**
- * What the offer of a resync says of the machine. `hasChanged`: the cluster record has had media or a
- * hot-plug, so no member runs a release that would expect the description without them.
+ * The machine's description in a resync offer. `hasChanged`: the cluster record has had media or a hot-plug,
+ * so no member runs a release that would expect the description without them.
  */
 export function describeMachine(fixed: string, state: MachineState, hasChanged: boolean): string {
   const sizes = state.disks.map(({ name, sizeMiB }) => `, ${name} ${sizeMiB} MiB`).join('');

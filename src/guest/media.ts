@@ -1,4 +1,4 @@
-/** The part of the cluster record (record.ts) that says which images the VM's CD-ROM drives hold. */
+/** The part of the cluster record (record.ts) that records which images the VM's CD-ROM drives hold. */
 import { areCounts } from '../wire/disk-history.js';
 import { fieldsOf } from '../wire/unpacked.js';
 import type { View } from '../wire/viewstamp.js';

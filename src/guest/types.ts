@@ -79,7 +79,7 @@ export type GuestEffect =
   /** Resumes the guest adopted from the previous daemon. It executes the entries after `op`. */
   | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
   /**
-   * Stores or removes the mark that tells the next daemon that the guest has the VM's state (adoption.ts).
+   * Stores or removes the mark that shows the next daemon that the guest has the VM's state (adoption.ts).
    * The mark must be stored before any later effect is carried out.
    */
   | { readonly type: 'mark'; readonly mark: GuestMark | null }

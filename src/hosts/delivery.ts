@@ -159,7 +159,7 @@ async function send(
       code === 0 ? resolve() : reject(new FalconError('HOST_UNREACHABLE', `tar ended with ${code}`)),
     );
   });
-  // What the other end says explains more than that tar could write no further.
+  // The remote error is more useful than tar's broken pipe.
   const outcomes = await Promise.allSettled([sendTo(ssh, command, tar.stdout, count), packed]);
   const failed = outcomes.find((outcome) => outcome.status === 'rejected');
   if (failed !== undefined) throw failed.reason;

@@ -21,7 +21,7 @@ import { endOfSsh, startOn } from './ssh.js';
 import type { Ssh } from './ssh.js';
 
 type Method = keyof DiskSession;
-/** null: the command only reports that it lives. */
+/** null: a keep-alive. */
 type Call = { readonly method: Method; readonly args: readonly unknown[] } | null;
 type Reply = { readonly result: unknown } | { readonly code: string; readonly message: string };
 

@@ -47,7 +47,7 @@ export interface HostSurvey extends Build {
   readonly cpus?: number;
   /** Free, where clusters are kept, with what those there have taken already. */
   readonly diskMiB?: number;
-  /** The address at which the session came in; null: it tells none. */
+  /** The address at which the session came in; null: unknown. */
   readonly address: string | null;
   /** Of the replicas that live there. */
   readonly ports: readonly number[];

@@ -19,7 +19,7 @@ import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 
 export interface DaemonFate {
   readonly running: boolean;
-  /** Why the last one has ended, as its log tells; null if that does not say so. */
+  /** Why the last one has exited, from its log; null if the log has no reason. */
   readonly ended: string | null;
   /** A QEMU has outlived it. Absent: none has. */
   readonly orphan?: true;
@@ -124,7 +124,7 @@ export interface Host {
   probePort(step: PortProbeStep): Promise<string | null>;
   /** Errors: SECRET_WRONG, SECRET_MODE; METHOD_UNKNOWN from an older release. */
   secrets(): Promise<SecretState>;
-  /** The daemon is not told. Errors: CHANGE_REFUSED. */
+  /** The daemon is not notified. Errors: CHANGE_REFUSED. */
   changeSecret(step: SecretStep, secret: Uint8Array): Promise<void>;
   /** As the host has it: members that were replaced, and disks that have grown, are written down there. */
   config(): Promise<ClusterConfig>;

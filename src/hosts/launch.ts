@@ -163,8 +163,8 @@ function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[], adopts:
 }
 
 /**
- * After a start that failed or was interrupted. A guest that was there before may be the only copy, and stays for the
- * next start. One that has begun to serve since is ended only by the operator's interrupt.
+ * After a start that failed or was interrupted. A guest that was there before may be the VM's only guest, and
+ * stays for the next start. One that has begun to serve since is ended only by the operator's interrupt.
  */
 export async function undoStart(
   place: ClusterPlace,

@@ -36,7 +36,7 @@ export function leftoversIn({ directory, config }: ClusterPlace, node: string): 
   return [...new Set([...pathsLike(join(directory, node), /^\.removed-\d+$/), ...folders])].map(measured);
 }
 
-/** Those that begin with `stem`, and end as `suffix` says. */
+/** Those that begin with `stem`, and whose rest matches `suffix`. */
 function pathsLike(stem: string, suffix: RegExp): string[] {
   const [folder, start] = [dirname(stem), basename(stem)];
   return (existsSync(folder) ? readdirSync(folder) : [])

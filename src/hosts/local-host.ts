@@ -135,7 +135,10 @@ export class LocalHost implements Host {
     await this.untilItAnswers(this.unit);
   }
 
-  /** A signal ends this process as it would at any other time, and the daemon goes on. Errors: START_FAILED. */
+  /**
+   * A signal ends this process as it would at any other time, and the daemon keeps running. Errors:
+   * START_FAILED.
+   */
   private async launch(): Promise<void> {
     const ignore = (): void => undefined;
     try {

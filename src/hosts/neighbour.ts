@@ -1,4 +1,4 @@
-/** What this machine sees of another one of which nothing is heard elsewhere. */
+/** What this machine observes of a host that the fleet's manager cannot reach. */
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 
@@ -15,8 +15,9 @@ import { defaultSshPort } from './this-machine.js';
 import { hostedClusters } from './unit.js';
 
 /**
- * active: a replica there is heard by one here, its system answers on the network, or it writes to storage that both share. inactive: nothing of that,
- * and somebody here would notice. silent: nothing of that, and nobody here would.
+ * active: a replica here receives from one there, the host answers on the network, or it writes to shared
+ * storage. inactive: none of these, although this machine would notice. silent: none of these, and this
+ * machine would not notice.
  */
 export async function activityOf(address: string, sshPort: number): Promise<Activity> {
   const [heard, answers, writes] = await Promise.all([
@@ -28,7 +29,7 @@ export async function activityOf(address: string, sshPort: number): Promise<Acti
   return heard.length > 0 || writes === false ? 'inactive' : 'silent';
 }
 
-/** Of the clusters that have a member there: whether the replica here hears it. */
+/** For each cluster with a member there: whether the local replica can reach it. */
 async function replicasOn(address: string): Promise<boolean[]> {
   const found = await Promise.all(
     readdirSync(hostedClusters).map(async (name): Promise<boolean[]> => {
@@ -41,7 +42,7 @@ async function replicasOn(address: string): Promise<boolean[]> {
           .filter((peer) => peer.name === there.name)
           .map((peer) => isHeard(peer, boundsOf({ config })));
       } catch {
-        // A replica that does not run hears nobody, and is no witness.
+        // A replica that does not run provides no evidence.
         return [];
       }
     }),

@@ -72,7 +72,10 @@ export function withHosts(place: ClusterPlace, deniedMs = 0): OpenCluster {
   };
 }
 
-/** The host of a node that is still to be made. Its address may be wrong, so only `ssh` says where it is. */
+/**
+ * The host of a node that is still to be made. Its address may be wrong, so only `ssh` determines where it
+ * is.
+ */
 export function plannedHost(place: ClusterPlace, node: NodeConfig): ExaminedHost {
   if (node.ssh === null) return new LocalHost(place, node, say);
   return new RemoteHost(
@@ -116,7 +119,7 @@ export async function statusOf(
   node: string,
   options: CallOptions = {},
 ): Promise<ReplicaStatus> {
-  // The shape is the daemon's own promise. One that has not been upgraded yet says nothing of whom it waits for.
+  // The reply is not validated. An older daemon omits some fields.
   const status = await cluster.host(node).ask('status', {}, options);
   const { version, formats } = status as Partial<ReplicaStatus>;
   if (version !== undefined && formats === undefined)

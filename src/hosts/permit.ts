@@ -1,6 +1,6 @@
 /**
- * A VM with one replica has nobody that would notice a second one. So only the manager of its fleet lets it start, each time for one run of this machine: after a
- * boot the permission is void, whoever tries to start it.
+ * A VM with one replica has no peer that would notice a second instance. So only its fleet's manager permits
+ * a start, and each permit is void once this machine reboots.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 

@@ -20,7 +20,7 @@ export async function receive(cluster: string, restricted: boolean): Promise<voi
   } finally {
     rmSync(staging, { recursive: true, force: true });
   }
-  // The sender gives up what it has: here it must outlive a loss of power.
+  // The sender deletes its files next, so these must survive a power cut.
   execFileSync('sync', ['--file-system', arriving(cluster)]);
 }
 

@@ -30,7 +30,7 @@ export async function relocate(
       const paths = nodePaths(place.directory, name);
       mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
       createHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: name });
-      // Nobody starts it there before the manager says so.
+      // It must not start there before the manager permits it.
       new Permit(place, node).withhold();
     }
     writeConfig(place.directory, place.config);

@@ -104,7 +104,10 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     return {};
   },
   clusters: () => readdirSync(hostedClusters),
-  /** A VM with one replica: from now on the manager of its fleet starts it, or (`always`) this machine does again. Tells which it was. */
+  /**
+   * A VM with one replica: from now on the manager of its fleet starts it, or (`always`) this machine does
+   * again. Returns which it was.
+   */
   permit: ({ cluster, always }) => {
     const { node, ...place } = clusterHere(cluster);
     const permit = new Permit(place, node);
@@ -124,7 +127,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     return renameAside(directory, join(hostedClusters, `.${cluster}.removed`));
   },
   leftovers: ({ cluster }) => leftoversOf(cluster),
-  /** Another host has this machine's place in the cluster: what is here is let in no more, and is put aside. */
+  /** Another host has replaced this member, so its directory is moved aside. */
   retire: async ({ cluster, config, token }) => {
     obey(cluster, token);
     const place = join(hostedClusters, cluster);
@@ -146,7 +149,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   },
 };
 
-/** Where a cluster's directory arrives: nothing takes it for one before it is whole. */
+/** Where a cluster's directory is received, so that it is not used before it is complete. */
 export function arriving(cluster: string): string {
   return join(hostedClusters, `.${cluster}.arriving`);
 }
@@ -206,7 +209,7 @@ async function requireModel({ config: { vm } }: ClusterPlace): Promise<void> {
   if ('problem' in report) throw new FalconError('CPU_UNSUPPORTED', `it ${report.problem}`);
 }
 
-/** The disks may have grown since the VM was here, or since the manager was told of it. */
+/** The disks may have grown since the VM was here, or since the manager learned of it. */
 function fitDisks(place: ClusterPlace, node: NodeConfig): void {
   const { vm } = place.config;
   if (vm.kind !== 'qemu') return;

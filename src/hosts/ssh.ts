@@ -26,7 +26,7 @@ const options = [
   ...['-o', 'ServerAliveCountMax=3'],
 ];
 
-/** What the other shell says if it finds no such program. */
+/** The remote shell's exit code for a missing program. */
 const notFound = 127;
 
 export type Ssh = ChildProcessByStdio<Writable, Readable, Readable>;
@@ -191,7 +191,7 @@ export class SshSession {
     this.start = start;
   }
 
-  /** `signal`: the answer is of no use any more. The session goes on. */
+  /** `signal`: aborts the request, but not the session. */
   async request<Method extends HostMethod>(
     method: Method,
     params: HostInput<Method>,
@@ -252,7 +252,7 @@ export class SshSession {
     });
     // A write to what has ended is answered by its end.
     child.stdin.on('error', () => undefined);
-    // One that was given up has a successor.
+    // An abandoned process has already been replaced.
     const end = (error: FalconError): void => {
       if (this.child === child) this.end(error);
     };
@@ -283,7 +283,7 @@ export class SshSession {
     else one.reject(error);
   }
 
-  /** The next request tries anew. */
+  /** The next request reconnects. */
   private end(error: FalconError): void {
     this.child = null;
     if (!this.hasAnswered && isDenial(error.message))

@@ -1,6 +1,7 @@
 /**
- * Orders of a fleet's manager carry the place of the log entry that they come from. One that is older than this machine has seen from the same manager comes from a primary
- * that leads no more. Another manager counts by itself: a fleet that was made anew begins with its first view.
+ * Fencing tokens. Each order of a fleet's manager carries the position of its log entry. An order that is
+ * older than one this machine has seen from the same manager comes from a deposed primary. Each manager has
+ * its own sequence, since a recreated fleet starts at its first view.
  */
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -94,7 +94,7 @@ export class ReplicaUnit {
     rmSync(this.environmentFile, { force: true });
   }
 
-  /** Whether it runs or is to run; systemd starts one anew that has failed. */
+  /** Whether it runs or is about to: systemd restarts a failed unit. */
   get active(): boolean {
     const state = says('systemctl', 'show', '--property=ActiveState', '--value', this.name);
     return state === 'active' || state === 'activating' || state === 'reloading';
@@ -115,7 +115,7 @@ export class ReplicaUnit {
     try {
       execFileSync('systemctl', words, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] });
     } catch (error) {
-      // It says to look at the journal, where the reason is.
+      // systemctl only refers to the journal, which has the reason.
       const said = (error as { stderr?: string }).stderr?.trim().split('\n')[0] ?? '';
       throw new FalconError(code, this.lastWords ?? said, { cause: error });
     }

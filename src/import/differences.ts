@@ -25,7 +25,7 @@ export class Differences {
     this.found.read.set(file, 1);
   }
 
-  /** The source does not say it, and the old hypervisor may have decided otherwise. */
+  /** The source does not specify it, and the old hypervisor may have decided otherwise. */
   assumed(what: string): void {
     this.add('assumed', what);
   }

@@ -7,7 +7,7 @@ import { refuse } from './refusal.js';
 /** They concern the host, or the configuration has the same. */
 const ignoredOptions = ['id', 'pidfile', 'daemonize', 'iscsi', 'drive', 'nographic'];
 const ignoredObjects = /^(throttle-group|monitor-qmp)$/;
-/** The configuration's own lines say what becomes of these. */
+/** The configuration's own lines determine what becomes of these. */
 const ignoredDevices = /^(vfio-pci|usb-host|vhost-user-fs-pci|vmgenid|.*-x86_64-cpu)$/;
 /** The buses of the board in Proxmox VE's file for q35, as q35Board names them. */
 const boardBuses: Readonly<Record<string, string>> = { 'ehci.0': 'usb.0', 'ehci-2.0': 'usb1.0' };

@@ -126,7 +126,7 @@ function ignoreDerived(config: ProxmoxConfig, hasModel: boolean): void {
 }
 
 function readCpu(type: string, differences: Differences): string | null {
-  // Of QEMU's models, those of real processors are capitalised.
+  // Of QEMU's models, those of real CPUs are capitalised.
   if (/^[A-Z][\w-]*$/.test(type)) return type;
   differences.changed(`CPU type ${type} becomes the best model that all hosts have`);
   return null;

@@ -43,7 +43,7 @@ export interface DirectKernel {
   readonly append: string;
 }
 
-/** null always means that the source does not say. */
+/** null always means that the source does not specify the value. */
 export interface SourceVm {
   readonly memoryMiB: number | null;
   readonly cpus: number | null;

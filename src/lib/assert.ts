@@ -17,7 +17,7 @@ export function assert(condition: unknown, text: string): asserts condition {
   if (!condition) throw new InvariantError(text);
 }
 
-/** Marks a branch that the types say cannot be reached. */
+/** Marks a branch that is unreachable according to the types. */
 export function unreachable(value: never): never {
   throw new InvariantError(`unexpected value ${JSON.stringify(value)}`);
 }

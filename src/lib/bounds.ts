@@ -37,14 +37,14 @@ export const defaultBounds = {
   adminSlowMs: 5_000,
   adminIdleMs: 60_000,
   adminRequestMs: 2_000,
-  /** A leadership transfer waits for the target's log before it gives up. */
+  /** How long a leadership transfer waits for the target's log before it is aborted. */
   adminTransferMs: 30_000,
 
   // other machines
   sshConnectMs: 10_000,
   /** For ssh to print its configuration. */
   sshConfigMs: 2_000,
-  /** A machine whose replica the primary does not hear either is waited for so much longer than the primary. */
+  /** How long a host is awaited after the primary has reported that it cannot reach that host either. */
   missedHostMs: 3_500,
   /** How often a machine is asked whether it is still there. */
   sshAliveMs: 5_000,
@@ -58,7 +58,7 @@ export const defaultBounds = {
   // the bootstrap
   /** From the connection to the end of the hellos. */
   bootstrapHandshakeMs: 3_000,
-  /** Connections that have not said a right hello yet. */
+  /** Connections without a valid hello so far. */
   bootstrapConnectionsMax: 64,
   /** Handshakes without evidence of membership: from one address, and from all that are not a member's together. */
   handshakesOfAddress: { perSecond: 20, burst: 64, waitMaxMs: 1_000 },
@@ -72,7 +72,7 @@ export const defaultBounds = {
   bootstrapRedialMaxMs: 1_000,
   /** Removed members whose hosts are remembered, so that they can be stopped. */
   formerMembersMax: 16,
-  /** A connection that lasted so long is dialled anew at once; others by and by. */
+  /** A connection that lasted this long is redialled at once, others with back-off. */
   bootstrapSettledMs: 2_000,
   bootstrapWarningEveryMs: 10_000,
   /** A member's addresses beside its preferred one. */
@@ -161,7 +161,7 @@ export const defaultBounds = {
   /** A replica rewrites the note on its disks so often. An image that changed so much later was not written by its guest. */
   diskNoteEveryMs: 10_000,
   diskForeignAfterMs: 60_000,
-  /** The same for the pulse, which tells more exactly when a process died while its host stayed up. */
+  /** The same for the pulse, which shows more exactly when a process died while its host stayed up. */
   diskPulseMs: 500,
   diskPulseSlackMs: 3_000,
   /** A backup that protection rests on waits so long, when it is stopped, for another to take its place. */
@@ -180,11 +180,14 @@ export const defaultBounds = {
   mediumLabelMaxChars: 100,
   /** A replica whose guest has so much of the log still to take lets others stand for election first. */
   guestLateEntries: 1024,
-  /** A peer that lives and sends no report for so long gets a new connection. */
+  /** A peer that is connected but sends no report for so long gets a new connection. */
   mailSilenceMs: 5_000,
   /** How long a backup waits for the primary's verdict. */
   verdictRelayMs: 1_000,
-  /** A replica whose tap shows nothing for so long, while others' show some frames, does not hear the VM's network. */
+  /**
+   * A replica whose tap receives nothing for this long, while other taps receive some frames, is cut off from
+   * the VM's network.
+   */
   lanSilentMs: 1_000,
   lanFramesMin: 3,
   /** How long a first primary waits for members that have not reported before it boots guests. */
@@ -209,7 +212,7 @@ export const defaultBounds = {
   importDiskMaxBytes: 64 * 1024 ** 4,
   /** Unpacking stops when less than this is free. */
   importReserveBytes: 256 * 1024 * 1024,
-  /** Processors, disks and network cards of a guest. */
+  /** The vCPUs, disks and NICs of a guest. */
   guestCpusMax: 64,
   guestDisksMax: 8,
   guestCardsMax: 8,
@@ -226,10 +229,10 @@ export const defaultBounds = {
   diskUpdateBatchBytes: 8 * 1024 * 1024,
   /** The room that it needs beyond its data, for its records and for what the guest writes until it is off. */
   diskUpdateSlackBytes: 32 * 1024 * 1024,
-  /** It gives up a host that takes longer for a step, or applies its writes more slowly. */
+  /** It abandons a host that takes longer for a step, or applies its writes more slowly. */
   diskSessionCallMs: 300_000,
   diskUpdateMinBytesPerMs: 1024,
-  /** A host gives up a command that is silent for so long, and starts its replica again. */
+  /** A host aborts a command that is silent for so long, and starts its replica again. */
   diskSessionSilenceMs: 60_000,
   /** A snapshot into the VM's own directory is aborted when less is free there. */
   ownRepositoryReserveBytes: 512 * 1024 * 1024,
@@ -260,7 +263,7 @@ export const defaultBounds = {
   /** How often the primary samples its guest's counters, and for how long it reports a sample. */
   usageSampleMs: 2_000,
   usageStaleMs: 10_000,
-  /** How long a guest stands still for a disk that has failed before that is tried again. */
+  /** How long a guest stays paused after a disk error before the request is retried. */
   diskRetryMs: 1_000,
   /** How long the server of a backup's image may take to start, and to end. */
   backupServerMs: 5_000,
@@ -276,9 +279,9 @@ export const defaultBounds = {
   snapshotGapsMax: 32 * 1024,
   /** A running backup waits so long for a reply of a busy daemon or QEMU. */
   backupReplyMs: 60_000,
-  /** For so long no copy is put onto disks that a backup is made of, unless it asks again. */
+  /** For this long no resync overwrites disks that are being backed up, unless the backup renews its request. */
   backupKeepMs: 5_000,
-  /** A repository gives up a sender that is silent for so long, since its host may have died. */
+  /** A repository disconnects a sender that is silent for so long, since its host may have died. */
   backupSilenceMs: 300_000,
   /** A scheduled backup that reports nothing for so long hangs. One that ignores its abort for so long is killed. */
   backupHangMs: 1_800_000,
@@ -330,7 +333,7 @@ export const defaultBounds = {
   scheduleWarningsMax: 3,
   scheduleEveryMinMs: 60_000,
   scheduleEveryMaxMs: 366 * 86_400_000,
-  /** How long a kernel may take to say something, while it is found out whether KVM can run it. */
+  /** How long a kernel may take to print its first output, in the test of whether KVM can run it. */
   acceleratorSilenceMs: 5_000,
   /** How long a guest that starts waits for room for its memory, and how often it looks. */
   guestMemoryWaitMs: 2_000,
@@ -340,9 +343,12 @@ export const defaultBounds = {
   /** Between two boots when guests end soon after each: doubles from the first to the second. */
   bootAgainMinMs: 2_000,
   bootAgainMaxMs: 60_000,
-  /** How long `falcon up` waits for members whose guests are still to be made copies of the first. */
+  /** How long `falcon up` waits for the initial sync of the other members' guests. */
   fillWaitMs: 60_000,
-  /** A copy's clock is set ahead of its source's by what might pass unseen, so that clients do not see time go back. */
+  /**
+   * A resynced guest's clock is set this far ahead of its source's, to cover unmeasured delays, so that
+   * clients never see time go back.
+   */
   guestClockAheadMs: 10,
   guestStopMs: 2_000,
   /** A killed QEMU gives its memory back before it ends. */
@@ -362,16 +368,19 @@ export const defaultBounds = {
   /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */
   releaseAloneMs: 1_000,
   releaseRetryMs: 100,
-  /** With `compared` output: how long a member may take to say what the primary's guest has said. */
+  /** With `compared` output: how long a member may take to produce the same output as the primary's guest. */
   comparedLateMs: 300,
   /** The same for one whose connection is gone. */
   comparedAwayMs: 20,
-  /** A change of lease times or durability is told and proposed again so often, and given up if somebody has not taken it after so long. */
+  /**
+   * A change of lease times or durability is resent and proposed again at this interval, and aborted if a
+   * member has not applied it in time.
+   */
   safetyRetryMs: 100,
   safetyAsks: 10,
   safetyChangeMs: 10_000,
   safetyToldMs: 2_000,
-  /** How long a planned transfer that its primary has given up waits to see who leads then. */
+  /** How long a planned transfer that its primary has aborted waits to learn the next primary. */
   handoverOutcomeMs: 10_000,
 
   // readiness, and adaptive failure detection
@@ -391,7 +400,7 @@ export const defaultBounds = {
   /** A volume counts as full below this: a checkpoint's journal and the replica's records need room. */
   volumeReserveBytes: 8 * 1024 * 1024,
   lanProbeMs: 250,
-  /** Beacons, or a member's reports, that are missing for so long tell of a dead link. */
+  /** Beacons, or a member's reports, that are missing for so long indicate a dead link. */
   linkSilentMs: 2_000,
   /** The lease is stretched up to this; a long `timing.leaseMs` further (consensus/adaptive-lease.ts). */
   leaseCeilingMs: 640,
@@ -448,17 +457,23 @@ export const defaultBounds = {
   logBacklogMaxBytes: 1024 * 1024,
 
   // the guard
-  /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */
+  /**
+   * A guest's fault is reported to the others at this interval, and they have the grace period to report the
+   * same.
+   */
   guardTellMs: 100,
   guardGraceMs: 500,
-  /** A guest that owes an answer for so long is copied to nobody until it speaks, or until the guard has had time to judge it. */
+  /**
+   * A guest that has owed a response for this long is not a resync's source, until it responds or the guard
+   * has had time to judge it.
+   */
   guestMuteMs: 500,
   guestMuteMaxMs: 10_000,
-  /** A host counts like others again so long after its last trouble. */
+  /** A host counts as healthy again this long after its last fault. */
   guardForgetMs: 600_000,
   guardProbeAnswerMaxBytes: 4096,
   guardNotifyMs: 30_000,
-  /** Counters that nobody tells of are read so often. */
+  /** The polling interval of counters that raise no event. */
   countersMs: 60_000,
   eventsFileMaxBytes: 1024 * 1024,
   eventsToldMax: 1000,
@@ -594,7 +609,10 @@ export const defaultBounds = {
   /** What it costs to resync another backup instead, beyond its pages. */
   transferSwitchMs: 80,
   transferRoundsMax: 8,
-  /** A command waits for a resync during so many rounds. A spare backup's initial sync may go on after them. */
+  /**
+   * A command waits for a resync during so many rounds. A spare backup's initial sync may continue after
+   * them.
+   */
   syncRoundsAwaited: 16,
   /** 64 MiB, which are copied in some 20 ms. */
   transferCopiedPages: 16_384,
@@ -604,11 +622,14 @@ export const defaultBounds = {
   transferFailingMs: 5_000,
   transferRecordsMax: 64,
   statusSyncsMax: 8,
-  /** An operator waits so long for a member to be made a copy. */
+  /** How long an operator's command waits for a resync. */
   adminSyncMs: 120_000,
-  /** Waiting for a transfer, opening, offering, waiting for the log and comparing are given up each in transferProgressWaitMs. */
+  /**
+   * Each step (waiting for a transfer, opening, offering, waiting for the log, comparing) times out after
+   * transferProgressWaitMs.
+   */
   adminVerifyMs: 120_000,
-  /** Disks may be large; a session that gets no further is given up long before. */
+  /** Disks may be large. A session that makes no progress is aborted much earlier. */
   adminDisksMs: 24 * 3_600_000,
 
   // QEMU
@@ -657,12 +678,15 @@ export const defaultBounds = {
   /** A report that was not acknowledged is sent again. */
   outputReportRetryMs: 500,
   outputReportsPerTick: 8,
-  /** A primary whose guest is contradicted again so soon after it has handed over for that keeps leading: nobody is right about everything. */
+  /**
+   * A primary whose output is contradicted again this soon after such a handover keeps leading, since the
+   * other guests are no better.
+   */
   outputHandOverAgainMs: 30_000,
-  /** Between two copies of a member whose guest differs again and again, the shortest that is waited, and the longest. */
+  /** The minimum and maximum delay between two resyncs of a member that diverges repeatedly. */
   outputHealWaitMinMs: 500,
   outputHealWaitMaxMs: 10_000,
-  /** After so long without a difference the next one is healed at once. */
+  /** After this long without a divergence, the next one is resynced at once. */
   outputHealCalmMs: 60_000,
   outputMasksMax: 4,
   outputMaskStartMaxBytes: 64,
@@ -679,7 +703,7 @@ export const defaultBounds = {
   /** A snapshot is an entry as well, and is written when so much has been written since the last one. */
   snapshotEveryBytes: 4 * 1024 * 1024,
   snapshotPartBytes: 100 * 1024,
-  /** Of an entry of the log, beside what it says. */
+  /** The size of a log entry without its payload. */
   entryHeadBytes: 48,
   /** Findings in one entry, and those that wait for one. */
   findingsPerEntry: 200,
@@ -689,16 +713,16 @@ export const defaultBounds = {
   vmLookTimeoutMs: 5_000,
   /** Of VMs of which nothing bad is known. */
   vmLooksPerSecond: 1_000,
-  /** A copy that is renewed now and then is none that is missing. */
+  /** A replica that resyncs for less than this does not count as missing. */
   vmFillingMs: 5_000,
   /** Neighbours that are asked for a suspect host. */
   neighboursAsked: 5,
-  /** A power control may still do what the primary before has asked for, so the next one waits. */
+  /** A BMC may still execute the previous primary's request, so the next primary waits. */
   powerPatienceMs: 5_000,
   powerPollMs: 500,
-  /** A replica that has said nothing for so long is not heard, whatever becomes of its connections. */
+  /** A replica that has been silent for this long is unreachable, whatever the state of its connections. */
   replicaSilentMs: 2_000,
-  /** A power control has so long to answer before its host is added. */
+  /** How long a BMC has to answer before its host is added. */
   powerTryMs: 30_000,
   powerTryAttempts: 3,
   bmcBackOffMaxMs: 30_000,
@@ -714,12 +738,12 @@ export const defaultBounds = {
   ipmiResponseMs: 2_000,
   ipmiSlowResponseMs: 4_000,
   ipmiTransmissions: 3,
-  /** Signs of life on shared storage, and how long somebody waits for the next one. */
+  /** The interval of heartbeats on shared storage, and how long an observer waits for the next one. */
   aliveEveryMs: 500,
   aliveLookMs: 1_200,
   /** A system that has not answered on the network by then does not. */
   neighbourAnswerMs: 1_000,
-  /** Making a replica on another host, beside the copy of its guest. */
+  /** Creating a replica on another host, excluding its initial sync. */
   memberMoveMs: 300_000,
   /** Tasks of one kind: at once, and waiting. */
   healthLane: { most: 50, waiting: 5_000 },
@@ -729,7 +753,7 @@ export const defaultBounds = {
   moveLane: { most: 50, waiting: 5_000 },
 
   // starting and stopping
-  /** `falcon up` waits so long for members that may have the last copy of the guest, and then says so. */
+  /** `falcon up` waits this long for members that may have the last consistent guest, and then reports that. */
   guestWaitSaidMs: 15_000,
   /** A start waits so long for another one of the same cluster, which may make hosts and start all daemons. */
   launchLockWaitMs: 180_000,

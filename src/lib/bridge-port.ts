@@ -85,6 +85,9 @@ export interface JoinedTap {
   /** With its VLAN, if it has one. */
   readonly bridge: string;
   readonly mtu: number;
-  /** Whether the bridge learns from the guest where the VM is; no: every host's guest is to hear what is sent to it. */
+  /**
+   * Whether the bridge learns the VM's location from the guest's frames. False: every host's guest must
+   * receive the VM's traffic.
+   */
   readonly learning: boolean;
 }

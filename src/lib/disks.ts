@@ -15,7 +15,7 @@ export interface DiskPlace {
   readonly name: string;
   /** A raw image, or a block device. */
   readonly path: string;
-  /** A file that a copy is kept in until all of it is there. */
+  /** A staging file for a resync's data, until all of it has arrived. */
   readonly beside: string;
   readonly bytes: number;
   /** `tpm`: it holds the state of the guest's TPM. */
@@ -30,6 +30,9 @@ export function isTpm({ bus }: { readonly bus: string }): boolean {
   return bus === 'tpm';
 }
 
-/** What a member's copies of the VM's disks hold: nothing yet, a mixture of two states, one state, or another state than the cluster recorded. */
+/**
+ * What a member's disk images hold: nothing yet, a mixture of two states, one state, or another state than
+ * the cluster recorded.
+ */
 export const diskContents = ['empty', 'partial', 'whole', 'outdated'] as const;
 export type DiskContent = (typeof diskContents)[number];

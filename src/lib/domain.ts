@@ -224,7 +224,7 @@ export function devicesOf({ devices, added = [] }: DomainMachine, macs: readonly
   return [...devices, ...added].filter((device) => !isNic(device) || macs.includes(String(device['mac'])));
 }
 
-/** What a virtio NIC tells the guest; 0: nothing. An earlier release has not noted it for each NIC. */
+/** The MTU that a virtio NIC advertises; 0: none. An earlier release has not noted it for each NIC. */
 export function hostMtuOf(nic: Settings, vmMtu: number): number {
   return Number(nic['host_mtu'] ?? (vmMtu === 1500 ? 0 : vmMtu));
 }

@@ -8,7 +8,7 @@
 import { oneLine } from './one-line.js';
 
 export type Severity =
-  /** Something is wrong, and the work goes on. */
+  /** Something is wrong, and the work continues. */
   | 'warning'
   /** What was asked for was not done. */
   | 'error'

@@ -1,7 +1,7 @@
 /**
- * What this build says to other members, and what it writes on disks: the versions of both, as ranges. Members go on with each other
- * while their ranges meet, so a cluster is upgraded one replica after the other. Who raises a newest version keeps the one before,
- * and drops it in a later release.
+ * The protocol and file format versions that this build supports, as ranges. Members interoperate while their
+ * ranges overlap, so a cluster is upgraded one replica at a time. A release that adds a version keeps the
+ * previous one, and a later release drops it.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ export interface Range {
 }
 
 export interface Formats {
-  /** Hello, mail, entries of the log, and what the fabrics write into others' memory. */
+  /** The hello, control messages, log entries, and what the fabrics write into a peer's memory. */
   readonly protocol: Range;
   /** Segments of the log, votes, notes on disks. The newest is written. */
   readonly storage: Range;
@@ -30,7 +30,7 @@ export const version = manifest.version;
 
 export const formats = manifest.formats;
 
-/** The versions of the protocol that this build can go on in once the log holds what version `needed` has brought; 0: nothing. */
+/** The protocol versions that this build may use once the log requires version `needed`; 0: it requires none. */
 export function spokenFrom(needed: number, { oldest, newest } = formats.protocol): Range {
   return { oldest: Math.max(oldest, needed), newest };
 }
@@ -46,8 +46,9 @@ export function common(a: Range, b: Range): number | null {
 }
 
 /**
- * The newest version that all members of a cluster speak. What a later one has brought, an entry of the log above all, is written only from then on.
- * `others`: the newest of each; null: it has not said yet, and may be as old as this build can bear.
+ * The newest version that all members support. Features of a later version, above all log entries, are used
+ * only once all members support it. `others`: each member's newest version; null: not reported yet, so it may
+ * be the oldest that this build supports.
  */
 export function spokenByAll(others: Iterable<number | null>, { oldest, newest } = formats.protocol): number {
   return Math.min(newest, ...[...others].map((other) => other ?? oldest));

@@ -7,7 +7,7 @@ import { findOwn, hasEnded, signalProcess } from './process-identity.js';
 import type { ProcessId, Wanted } from './process-identity.js';
 import { waitUntil } from './time.js';
 
-/** What tells them from all other processes. */
+/** What distinguishes them from all other processes. */
 export interface GuestIdentity {
   /** The replica's. */
   readonly vmSocket: string;

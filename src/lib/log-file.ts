@@ -38,8 +38,9 @@ export class BoundedLog {
   }
 
   /**
-   * Goes on in the file that now has the log's first name, which is made if it is missing. `redirect` puts the open file in
-   * the place of this log's. A log that is no file stays what it is. Errors: those of the system.
+   * Continues in the file that now has the log's first name, which is made if it is missing. `redirect` puts
+   * the open file in the place of this log's. A log that is no file stays what it is. Errors: those of the
+   * system.
    */
   reopen(redirect: (file: number) => void): Promise<void> {
     return this.tasks.run(async () => {

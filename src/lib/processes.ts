@@ -81,7 +81,7 @@ export function withoutReadAhead<Made>(make: () => Made): Made {
   }
 }
 
-/** Listens to streams, and returns what gives the last that they have said, bounds.logTailMaxBytes at most. */
+/** Collects the output of streams. The returned function gives its tail, at most bounds.logTailMaxBytes. */
 export function keepTail(...streams: readonly Readable[]): () => string {
   let said = '';
   for (const stream of streams)

@@ -1,4 +1,4 @@
-/** When what the primary's guest says may leave (`output.release`; docs/concepts/output-modes.md). */
+/** When the primary's output is released (`output.release`; docs/concepts/output-modes.md). */
 export const releaseModes = ['immediate', 'compared', 'synchronised'] as const;
 export type ReleaseMode = (typeof releaseModes)[number];
 

@@ -27,7 +27,7 @@ export function monotonicMs(): number {
   return performance.now();
 }
 
-/** Asks `done` every `everyMs` until it says true (returns true) or `timeoutMs` has passed (returns false). */
+/** Polls `done` every `everyMs`. Returns true once it holds, and false after `timeoutMs`. */
 export async function waitUntil(
   done: () => boolean | Promise<boolean>,
   options: { readonly timeoutMs: number; readonly everyMs: number },

@@ -72,8 +72,8 @@ export function forgetStaleVms(): void {
 }
 
 /**
- * The directory that an operator means by `word`: a cluster directory of that path, else the known VM with that name or
- * cluster name. Errors: USAGE if several fit.
+ * The directory that an operator means by `word`: a cluster directory of that path, else the known VM with
+ * that name or cluster name. Errors: USAGE if several match.
  */
 export function resolveVm(word: string): string {
   if (word.includes('/') || word.startsWith('.') || existsSync(join(word, 'falcon.json'))) return word;

@@ -1,4 +1,7 @@
-/** Replicas that live on other machines than a cluster directory says: a fleet moves them, and other operators do. */
+/**
+ * Replicas that have moved to other machines than the cluster directory records. A fleet moves them, and so
+ * do other operators.
+ */
 import { writeConfig } from '../api/directory/cluster.js';
 import { parseConfig } from '../api/config/config.js';
 import type { ClusterConfig } from '../api/config/config.js';
@@ -50,7 +53,8 @@ export async function openWhereItIs(
 }
 
 /**
- * Asks all replicas, and one that has a say where they all are; the directory is told. A host whose member was replaced may answer still.
+ * Queries all replicas, gets their locations from an authoritative one, and updates the directory. A host
+ * whose member was replaced may still answer.
  */
 export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<Looked> {
   const rows = await fetchAll(place, null, deadlineMs);

@@ -32,7 +32,7 @@ export async function portFindings(
     );
   const listens = await Promise.allSettled(nodes.map((node) => onOwnAddresses(node, 'listen')));
   const able = nodes.filter((_node, i) => listens[i]!.status === 'fulfilled');
-  // A connection from or to an address that cannot be bound says nothing about the network.
+  // A connection from or to an address that cannot be bound proves nothing about the network.
   const isBound = (node: Place, address: string): boolean => {
     const listen = listens[nodes.indexOf(node)]!;
     return listen.status === 'fulfilled' && listen.value[addressesOf(node).indexOf(address)] === null;

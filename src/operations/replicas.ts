@@ -13,8 +13,9 @@ import { waitUntil } from '../lib/time.js';
 import { nameOfVm } from './known-vms.js';
 
 /**
- * One row per node, in the order of the configuration. A machine that is gone answers nothing, not even that: it is not waited for long if a primary that serves does not
- * hear it either. `except`: a node that is not asked. `deadlineMs`: no host is waited for longer.
+ * One row per node, in the order of the configuration. A dead host does not even refuse the connection, so it
+ * gets a short timeout if a serving primary cannot reach it either. `except`: a node that is not queried.
+ * `deadlineMs`: the limit for every host.
  */
 export async function fetchAll(
   cluster: OpenCluster,
@@ -34,7 +35,7 @@ export async function fetchAll(
     nodes.map(async ({ name }) => {
       const row = await fetchOne(cluster, name, limits.get(name)!.signal);
       rows.set(name, row);
-      // One that waits for a copy of the VM may not be the one to say that the copy is gone.
+      // A primary that is still waiting for a member's guest cannot declare that member gone.
       if ('error' in row || !(isServing(row) || row.protection?.outage === 'stopped')) return;
       for (const peer of row.peers) {
         if (isHeard(peer, boundsOf(cluster)) || rows.has(peer.name)) continue;
@@ -98,7 +99,7 @@ async function fetchOne(cluster: OpenCluster, name: string, signal: AbortSignal)
   }
 }
 
-/** null: it runs, or nobody can say. */
+/** null: it runs, or the reason is unknown. */
 async function endOf(cluster: OpenCluster, node: string, code: string): Promise<string | null> {
   if (code === 'HOST_UNREACHABLE') return null;
   try {
@@ -119,7 +120,7 @@ export function refuseSilence(place: ClusterPlace, rows: readonly StatusRow[]): 
   throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${nameOfVm(place)} answers${reasons.join('')}`);
 }
 
-/** What ssh has said; null: its host was reached. */
+/** ssh's error; null: its host was reached. */
 export function unreachedReason(row: StatusRow): string | null {
   if (!('error' in row) || row.error.code !== 'HOST_UNREACHABLE') return null;
   return remoteError(row.error.code, row.error.message).detail;

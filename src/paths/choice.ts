@@ -87,7 +87,7 @@ export class PathChoice {
   answered(path: number, sentAt: Milliseconds, now: Milliseconds): void {
     const own = this.probed[path]!;
     if (own.upSince === null || own.isLate(now, bounds.pathLateMs)) own.upSince = now;
-    // A stall says little about the path.
+    // A stall shows little about the path.
     own.roundTripMs = Math.min(now - sentAt, 2 * (own.roundTripMs ?? Infinity) + 1);
     own.hasWorked = true;
     own.askedAt = own.waitsSince = own.overtaken = null;
@@ -136,7 +136,7 @@ export class PathChoice {
     const urgent = othersUp && silent && (connected || inUse.upSince === null);
     const intervalMs = urgent ? bounds.pathUrgentMs : bounds.pathProbeMs;
     const rerouting = connected && silent && inUse.isLate(now, bounds.pathUrgentMs / 3);
-    // The next probe tells the peer, whose election timer runs too.
+    // The next probe notifies the peer, whose election timer runs too.
     const isDue = now - this.probedAt >= intervalMs || (rerouting && !this.wasRerouting);
     this.wasRerouting = rerouting;
     const probe = isDue ? this.beginRound(now) : [];

@@ -14,7 +14,10 @@ export interface Path {
   readonly to: string;
   /** It uses a fallback address, so it may share a network with clients. */
   readonly isFallback: boolean;
-  /** One member has fewer addresses, and may not be on this network at all: a witness is not on the servers' cable. */
+  /**
+   * One member has fewer addresses, and may not be on this network at all: a witness is not on the servers'
+   * direct link.
+   */
   readonly isOptional: boolean;
 }
 

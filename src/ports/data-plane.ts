@@ -1,7 +1,7 @@
 /**
- * The data plane as the engine sees it: commands that return at once and are carried out in the order of the
- * calls, events that tell what happened, and a view of where things stand. Times are milliseconds on the
- * same monotonic clock as ports/clock.
+ * The data plane as the engine sees it: commands that return at once and are executed in the order of the
+ * calls, events that report what happened, and a snapshot of its progress. Times are milliseconds on the same
+ * monotonic clock as ports/clock.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { ExtentRun } from '../wire/disk-history.js';
@@ -49,7 +49,7 @@ export interface DataPlane extends StreamCommands {
   disconnect(peer: NodeId): void;
   promise(view: View): void;
   lead(view: View): void;
-  /** `base`: the log begins anew behind it, and it is at `agreeOp`; the guest must have been told to end. */
+  /** `base`: the log restarts after it, and it is at `agreeOp`. The guest's stop must have been requested. */
   follow(view: View, primary: NodeId, agreeOp: Op, base: LogBase | null): void;
   feed(peer: NodeId, view: View, agreeOp: Op): void;
   resign(view: View): void;
@@ -70,7 +70,10 @@ export interface DataPlane extends StreamCommands {
   keepLogFrom(op: Op): void;
   /** These members, as bits, get beacons over the VM's LAN. With `asks`, neighbours get ARP probes too. */
   probeLan(members: number, asks: boolean): void;
-  /** Whether an entry must be on disk before it is acknowledged. `forced` of PlaneProgress tells when all of the log is. */
+  /**
+   * Whether an entry must be on disk before it is acknowledged. `forced` of PlaneProgress reports when all of
+   * the log is.
+   */
   setForce(force: boolean): void;
   /** From now on ids are below `members`, and commits and leases take a majority of `voters` (bits). */
   setMembers(members: number, voters: number): void;
@@ -82,7 +85,10 @@ export interface DataPlane extends StreamCommands {
   allowWideWindows(allowed: boolean): void;
   /** With `vm.backups: passive`, frames bypass the log unless this is required. */
   requireLoggedInput(required: boolean): void;
-  /** `bootOp`: the newest vm-boot entry that this is said with knowledge of; an older one changes nothing while a guest boots. */
+  /**
+   * `bootOp`: the newest vm-boot entry that the caller knows of. While a guest boots, a call with an older
+   * one is ignored.
+   */
   setGuest(mode: GuestMode, bootOp: Op): void;
   /** The adopted guest takes the log from here on. `op`: the entry that allows it. */
   adoptGuest(bootOp: Op, op: Op): void;
@@ -96,10 +102,10 @@ export interface DataPlane extends StreamCommands {
   takeBeat(peer: NodeId, message: Uint8Array): void;
   propose(kind: EntryKind, payload: Uint8Array): void;
 
-  // ---- state transfer: one session a lane. What fails is told by `transfer-failed`.
+  // ---- state transfer: one session per lane. Failures are reported by `transfer-failed`.
   /**
-   * Target: the guest is about to stand still, and takes no input until the session is closed: then it goes on from there, if it
-   * has not been given up.
+   * Target: the guest is about to be paused, and gets no input until the session is closed. Delivery then
+   * resumes, unless the guest was discarded.
    */
   transferRest(session: SessionId): void;
   /** Opens this side's memory to the peer. Answered by `transfer-opened`. */
@@ -110,7 +116,7 @@ export interface DataPlane extends StreamCommands {
   transferLimitDisks(session: SessionId, changes: readonly ExtentRun[]): void;
   /** QEMU is about to be asked for its dirty log. `transferCollected` or `transferForget(null)` must follow. */
   transferCollecting(): void;
-  /** The file says which pages have changed since it was written last. */
+  /** The file lists the pages that have changed since it was last written. */
   transferCollected(session: SessionId, file: string): void;
   /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. `from`: of `disks`, where the last such round has ended. */
   transferRound(session: SessionId, round: number, pages: RoundPages, final: boolean, from?: number): void;
@@ -127,25 +133,25 @@ export interface DataPlane extends StreamCommands {
   /** Verification: digests the memory of a guest that runs. Answered by `transfer-taken`. */
   transferLook(session: SessionId): void;
   /**
-   * Verification: the guest stands still, the state of its devices is in `file`. Digests what has changed, takes its flows.
-   * Answered by `transfer-taken`.
+   * Verification: the guest is paused, and the state of its devices is in `file`. Digests what has changed,
+   * takes its flows. Answered by `transfer-taken`.
    */
   transferTake(session: SessionId, file: string): void;
   /**
-   * Source: delivery goes on. Verification: on either side; answered by `transfer-sent` (target) when the source has what
-   * was found, or `transfer-verified` (source).
+   * Source: delivery resumes. Verification: on either side; answered by `transfer-sent` (target) when the
+   * source has what was found, or `transfer-verified` (source).
    */
   transferRelease(session: SessionId): void;
   /**
-   * Target: the guest here is none any more (`setGuest` has said so), and the pages that have arrived take the place of its
-   * memory. Answered by `transfer-applied` when delivery stands behind the vm-sync, too.
+   * Target: the local guest has been discarded (`setGuest`), and the received pages replace its memory.
+   * Answered by `transfer-applied` once delivery has also passed the vm-sync entry.
    */
   transferApply(session: SessionId): void;
-  /** Target: makes the guest's rings empty while it stands still, but keeps it attached. */
+  /** Target: empties the paused guest's rings, but keeps it attached. */
   transferRings(session: SessionId): void;
   /** Target: takes flows and rings over and delivers what is behind the vm-sync, or with `passive` keeps them and takes epochs. Answered by `transfer-installed`. */
   transferInstall(session: SessionId, passive: boolean): void;
-  /** Whatever the session had open is closed, and delivery that stood goes on. Nothing of it is answered any more. */
+  /** Closes all that the session had open, and resumes delivery. No further event of the session follows. */
   transferClose(session: SessionId): void;
   /** The common point with the peer is this epoch of the stream. */
   transferRebase(peer: NodeId, epoch: number): void;
@@ -158,7 +164,7 @@ export interface DataPlane extends StreamCommands {
   progress(): PlaneProgress;
   /** Totals and gauges by dotted name, for status and metrics. */
   counters(): Record<string, number>;
-  /** What the guest's applications have said, and how comparing it went. */
+  /** The output counters and verdicts of the guest's applications. */
   outputs(): readonly OutputApplication[];
 }
 
@@ -259,7 +265,7 @@ export type PlaneEvent =
   | { readonly type: 'gate-opened'; readonly view: View; readonly at: number }
   | { readonly type: 'input-held'; readonly view: View; readonly lastOp: Op }
   | { readonly type: 'surrendered'; readonly view: View }
-  /** What the peer writes cannot be, or the connection broke: it has been dropped and must be made anew. */
+  /** The peer wrote invalid data, or the connection broke. It has been dropped, and must be re-established. */
   | {
       readonly type: 'stream-broken';
       readonly peer: NodeId;
@@ -267,7 +273,7 @@ export type PlaneEvent =
       readonly code: string;
       readonly why: string;
     }
-  /** This primary cannot read the entries that the peer needs, or does not keep them any more: `code` tells. */
+  /** This primary cannot read the entries that the peer needs, or has released them, as `code` distinguishes. */
   | {
       readonly type: 'feed-lost';
       readonly peer: NodeId;

@@ -3,7 +3,7 @@ import type { DiskPlace } from '../lib/disks.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { FileState } from './disk-notes.js';
 
-/** The guest of this boot has all that clients were told in this view and earlier ones. */
+/** The guest of this boot has all state that clients have seen in this view and earlier ones. */
 export interface GuestMark {
   readonly view: View;
   readonly bootOp: Op;
@@ -22,9 +22,12 @@ export interface GuestCallbacks {
   readonly onExit: (reason: string) => void;
   /** The guest has reset itself or powered off. It stands, and its dirty log can still be collected. */
   readonly onHalt?: (cause: 'reset' | 'poweroff') => void;
-  /** A disk of this host has failed, or is full, and the guest stands still before it hears of that. It is tried again. */
+  /**
+   * A disk of this host has failed or is full. The guest is paused before it sees the error, and the request
+   * is retried.
+   */
   readonly onDiskError?: (reason: string) => void;
-  /** The kernel inside has panicked, or its watchdog was not fed: the guest stands still. */
+  /** The guest's kernel has panicked, or its watchdog has expired. The guest is paused. */
   readonly onPanic?: (reason: string) => void;
   /** The host's memory has failed where the guest uses it: it is frozen already. */
   readonly onMemoryError?: (reason: string) => void;
@@ -37,12 +40,13 @@ export interface GuestCallbacks {
  */
 export interface GuestMemory {
   /**
-   * Like `start`, but the guest does not run: its memory is new and empty, its devices are as after power-on, and it is
-   * attached to the rings. It waits for its memory to be filled through `ramPath`, for `loadState` and for `resume`.
-   * Resolves when it can be filled. A guest that was ready when its state was saved is ready once it is loaded:
-   * `onReady` is called only if the service says so afterwards, and nothing here waits for it. `onExit` is called for
-   * ends after `prepare` has resolved; before, it rejects with QEMU_FAILED. `inherits`: the new memory starts as a copy of
-   * the present one, if there is room for both.
+   * Like `start`, but the guest does not run: its memory is new and empty, its devices are as after power-on,
+   * and it is attached to the rings. It waits for its memory to be filled through `ramPath`, for `loadState`
+   * and for `resume`. Resolves when it can be filled. A guest that was ready when its state was saved is
+   * ready once it is loaded: `onReady` is called only if the service reports readiness afterwards, and
+   * nothing here waits for it. `onExit` is called for ends after `prepare` has resolved; before, it rejects
+   * with QEMU_FAILED. `inherits`: the new memory starts as a copy of the present one, if there is room for
+   * both.
    */
   prepare(callbacks: GuestCallbacks, inherits?: boolean): Promise<void>;
   /** `prepare` is taking room for the memory, which lasts as long as that is large. */
@@ -50,8 +54,8 @@ export interface GuestMemory {
   /** Returns when the guest stands: no instruction runs, no device writes memory. */
   pause(): Promise<void>;
   /**
-   * The guest goes on, its clock set forward by the milliseconds that it has stood still: since `pause` or `loadState`, unless
-   * the caller knows better.
+   * Resumes the guest, and advances its clock by the pause: `stoodMs`, or else the time since `pause` or
+   * `loadState`.
    */
   resume(stoodMs?: number): Promise<void>;
   /** Pages of memory and disks count as clean from now on. Errors: GUEST_WRONG_STATE if the log is on. */
@@ -76,7 +80,7 @@ export interface GuestMemory {
    */
   testState(path: string): Promise<void>;
   /**
-   * Deliver and egress ring were made empty under a guest that stands still: it takes them up from their beginnings.
+   * The deliver and egress rings were emptied while the guest was paused, so it restarts at their beginnings.
    * Errors: GUEST_WRONG_STATE if the guest is not paused.
    */
   restartRings(): Promise<void>;
@@ -151,16 +155,16 @@ export interface GuestRunner extends GuestMemory {
   /** Absent: it has no virtual hardware. */
   readonly devices?: GuestDevices;
   /**
-   * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after the
-   * other. `onExit` is called once when the guest ends without having been told to;
-   * the reason begins with a code. With `logDirty` the dirty log is on from the first instruction.
+   * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after
+   * the other. `onExit` is called once when the guest exits unexpectedly; the reason begins with a code. With
+   * `logDirty` the dirty log is on from the first instruction.
    */
   start(callbacks: GuestCallbacks, logDirty?: boolean): Promise<void>;
   /** Like `pause`, and also for a guest that has halted: it writes nothing more before `stop`. */
   quiesce(): Promise<void>;
   /** Resolves when the hypervisor's main loop has responded, or at once if there is none to ask. It never fails. */
   ping(): Promise<void>;
-  /** Asks the guest to shut down. `onHalt` tells when it has. */
+  /** Asks the guest to shut down. `onHalt` reports when it has. */
   powerButton(): Promise<void>;
   /** The vCPUs sleep for so many percent of the time, at most 99. */
   throttle(percent: number): Promise<void>;
@@ -175,8 +179,9 @@ export interface GuestRunner extends GuestMemory {
   /** Whether it is to be frozen for a memory error of its host; else it has to live with that, or end. */
   setFreezeOnMemoryError(may: boolean): Promise<void>;
   /**
-   * Writes the memory and the registers of a guest that stands still to a file of its host, as a core for debuggers. `paged`: at the
-   * addresses that its kernel uses, not by place. Returns the file's path. Errors: GUEST_WRONG_STATE if it takes longer than `limitMs`.
+   * Writes the memory and the registers of a paused guest to a file of its host, as a core for debuggers.
+   * `paged`: at the addresses that its kernel uses, not at physical ones. Returns the file's path. Errors:
+   * GUEST_WRONG_STATE if it takes longer than `limitMs`.
    */
   dump(paged: boolean, limitMs: number): Promise<string>;
   readonly pid: number | null;

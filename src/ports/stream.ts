@@ -81,7 +81,7 @@ export interface StreamProgress {
   readonly fed: number;
   /** By `heldRule` output relies on them, and they hold all that has left. */
   readonly current: number;
-  /** They held the same epoch as this guest when it took over, and are fed since `viewStartOp`. */
+  /** They held the same epoch as this guest at the failover, and are fed since `viewStartOp`. */
   readonly continued: number;
   readonly viewStartOp: Op;
   /** The log has little room left for the input of this passive guest. */

@@ -147,7 +147,7 @@ export interface SourceSetting {
   readonly changedSince: (peer: NodeId) => number;
   /** Returns the disks' past generations; null: the VM has no disks, or the peer's protocol has none. */
   readonly lineageFor: (peer: NodeId) => readonly Branch[] | null;
-  /** Returns what a resync offer tells the peer of the checkpoint stream; absent: there is no stream. */
+  /** Returns what a resync offer reports to the peer of the checkpoint stream; absent: there is no stream. */
   readonly streamFor?: (peer: PeerFacts) => StreamOffer;
   /** Returns the disks' sizes and past generations, for the final disk resync after a shutdown. */
   readonly disks: () => Pick<MessageOf<'last-sync'>, 'sizes' | 'lineage'>;

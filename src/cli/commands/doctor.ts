@@ -90,7 +90,7 @@ function clusterIn(directory: string): OpenCluster | null {
     return openCluster(directory);
   } catch (error) {
     const { code } = asFalconError(error);
-    // Who is not root may not look, and is told so.
+    // A user other than root may not read it, and gets that error.
     if (code === 'NOT_INITIALISED' || (code === 'CONFIG_UNREADABLE' && process.geteuid?.() !== 0))
       return null;
     throw error;

@@ -78,7 +78,7 @@ async function print(
   const bearer = await verdictBearer(place, rows);
   const health = answered(rows).length > 0 ? healthOf(place, rows, bearer) : await checkHealth(place, rows);
   for (const line of folded(healthLine(health))) output.out(line);
-  // The table of a cluster that is down would say nothing but one error, several times.
+  // The table of a cluster that is down would only repeat one error.
   if (answered(rows).length === 0 && !options.flag('watch')) return;
   const lines = options.flag('verbose') ? statusTable(place, rows) : statusSummary(place, rows, bearer);
   for (const line of lines) output.out(line);

@@ -26,7 +26,7 @@ export async function checkDisks(
   const found: DiskDamage[] = [];
   let durationMs = 0;
   let from = 0;
-  // In parts, since the guest there stands still meanwhile.
+  // In slices, since the backup's guest is paused meanwhile.
   do {
     const record = await copyFor('checked', engine, node, from);
     refuseTrouble(record, source, target);

@@ -27,7 +27,7 @@ export async function replaceMember(
   const { running, engine } = ports;
   const { node: name, address, fallbacks, port, incarnation, ssh, alsoTells } = params;
   if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
-  // What the lost one has said counts until then.
+  // The lost member's report counts until that change is complete.
   if (engine.safety.state.next !== null)
     throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
   const place = { address, incarnation, ssh, ...(fallbacks && { fallbacks }) };
@@ -37,7 +37,7 @@ export async function replaceMember(
   const node = nodes.findIndex((candidate) => candidate?.name === name);
   const host: MemberHost = { ...place, node, port: nodes[node]!.port };
   if (engine.role === 'primary') {
-    // A tool of the release before tells every member that it reaches.
+    // The previous release's command notifies every member that it reaches.
     const told = (member: number): boolean =>
       alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isReachable(member);
     const vouched = [...nodes.keys()].filter(

@@ -1,6 +1,7 @@
 /**
- * Nobody serves while a transfer's target stores its vote, so the primary waits only briefly for it, and twice as long after each
- * failure. One slow fsync must not fail an operator's command, so an abandoned transfer is repeated.
+ * No member serves while a transfer's target stores its vote, so the primary waits only briefly for it, and
+ * twice as long after each failure. One slow fsync must not fail an operator's command, so an abandoned
+ * transfer is repeated.
  */
 import type { NodeId } from '../../consensus/types.js';
 import type { TransferOutcome } from '../../engine/members/handover.js';

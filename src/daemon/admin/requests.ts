@@ -38,7 +38,7 @@ export async function transferLeader(
   return { to: outcome.to === null ? null : nameOf(cluster.config, outcome.to) };
 }
 
-/** An operator gives up the copies of the guest that these members may have. */
+/** An operator abandons the guests that these members may have. */
 export function boot(
   cluster: Cluster,
   engine: ReplicaEngine,
@@ -75,7 +75,7 @@ export function backup(
   return node;
 }
 
-/** Copies that output waits for may come before. */
+/** Resyncs that output waits for may run first. */
 const triesMax = 20;
 
 /** Errors: LEADERSHIP_LOST. */
@@ -84,12 +84,18 @@ function lasting<T>(outcome: T | null): T {
   return outcome;
 }
 
-/** Why a session was given up. It can be asked of the next primary if this one leads no more. */
+/**
+ * The error for an aborted session. After a loss of leadership, the request can be repeated at the next
+ * primary.
+ */
 export function givenUp(code: 'VERIFY_ABANDONED' | 'SYNC_ABANDONED', why: string, whose = ''): FalconError {
   return new FalconError(why === whyNoLongerSource ? 'LEADERSHIP_LOST' : code, `${whose}${why}`);
 }
 
-/** A session that looks at more than a copy needs: one that was under way, or that output waited for, does not do for it. Errors: LEADERSHIP_LOST, VERIFY_ABANDONED, SYNC_ABANDONED. */
+/**
+ * Runs a session that compares more than an ordinary resync, so neither a running session nor one that output
+ * waited for can replace it. Errors: LEADERSHIP_LOST, VERIFY_ABANDONED, SYNC_ABANDONED.
+ */
 export async function copyFor(
   reason: 'checked' | 'mended',
   engine: ReplicaEngine,
@@ -104,7 +110,7 @@ export async function copyFor(
   throw new FalconError(code, 'the member is needed for other resyncs');
 }
 
-/** Brings a member to a full copy of this primary's guest, and says what that took. */
+/** Resyncs a member from this primary's guest, and returns the session's record. */
 export async function sync(
   cluster: Cluster,
   engine: ReplicaEngine,
@@ -122,7 +128,7 @@ export async function sync(
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
 }
 
-/** Compares a member's guest with this primary's, and says how much of them differs. */
+/** Compares a member's guest with this primary's, and reports how much of them differs. */
 export async function verify(
   cluster: Cluster,
   self: NodeConfig,
@@ -195,7 +201,7 @@ export function withSafety(config: ClusterConfig, { durability, ...timing }: Saf
   return parseConfig({ ...config, durability, timing: { ...config.timing, ...timing } });
 }
 
-/** The core of a guest that stands still for good, in a file of this host. Errors: GUEST_WRONG_STATE. */
+/** Dumps the core of a frozen guest to a file on this host. Errors: GUEST_WRONG_STATE. */
 export async function dumpGuest(
   engine: ReplicaEngine,
   guest: GuestRunner | null,

@@ -1,6 +1,6 @@
 /**
- * Runs the scheduled backups while this replica is the primary. The schedule and each outcome are in the cluster record, so the next
- * primary goes on where this one stops.
+ * Runs the scheduled backups while this replica is the primary. The schedule and each outcome are in the
+ * cluster record, so the next primary continues where this one stops.
  *
  * The record comes from other members. So a host writes only to a target that its list of allowed paths names or, without a list,
  * that an operator's command has checked on it.

@@ -36,7 +36,7 @@ export class InputLedger {
     this.barrier = barrier;
   }
 
-  /** Notes a delivery that has begun: the guest may respond before `taken` tells whether it took anything. */
+  /** Notes a delivery that has begun: the guest may respond before `taken` reports whether it took anything. */
   record(taken: Promise<boolean>): void {
     // After a failure it may have.
     const replicated = taken.catch(() => true).then((took) => !took || this.barrier());

@@ -60,7 +60,7 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
         return result;
       } catch (error) {
         const { code, message } = asFalconError(error);
-        // The command goes on to ask the primary.
+        // The command retries at the primary.
         if (code !== 'NOT_PRIMARY') record(method === 'agent' ? code : `${code}: ${message}`, true);
         throw error;
       }

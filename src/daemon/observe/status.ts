@@ -1,4 +1,4 @@
-/** What a replica tells about itself. */
+/** Builds a replica's status. */
 import type { SessionDriver } from '../../engine/sessions/driver.js';
 import { bounds } from '../../lib/bounds.js';
 import type { BootstrapMember, Refusal, Refusals } from '../../adapters/control/bootstrap.js';

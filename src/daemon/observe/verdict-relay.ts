@@ -63,7 +63,7 @@ const mailSchema = z.object({
 });
 type Mail = z.infer<typeof mailSchema>;
 
-/** 0.2.0 does not say what it knows, and drops a verdict with one of these. */
+/** 0.2.0 does not announce which codes it knows, and drops a verdict with one of these. */
 const newerWords = [
   'LOG_LAGGING',
   'CHECKPOINT_OVERDUE',

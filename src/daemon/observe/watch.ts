@@ -1,4 +1,4 @@
-/** What this replica's guard hears of: the host's kernel, the VM's service, and programs of the operator's. */
+/** The sources of this replica's guard: the host's kernel, the VM's service, and the operator's programs. */
 import { networkInterfaces } from 'node:os';
 
 import { deviceNames, volumesOf } from '../../adapters/host/host-devices.js';
@@ -21,7 +21,7 @@ export function guardOptions({ guard, output }: ClusterConfig): EngineGuardOptio
   const { correctedMax, correctedWindowMs, silentMs, logSlowMs, service } = guard;
   return {
     ...{ correctedMax, correctedWindowMs, silentMs, logSlowMs },
-    // Answers that wait for a copy cannot wait for an answer.
+    // With `synchronised`, a response waits for a resync, so the resync must not wait for a response.
     muteMs: output.release === 'synchronised' ? Infinity : bounds.guestMuteMs,
     graceMs: bounds.guardGraceMs,
     provenMs: silentMs + bounds.guardGraceMs,
@@ -86,7 +86,7 @@ function interfacesOf({ guard, vm }: ClusterConfig, node: NodeConfig): string[] 
   return [...own, ...cardsOf(vm).map(({ tap }) => tap), ...guard.links];
 }
 
-/** What another program has noticed, or that a host's trouble is over. Errors: REQUEST_INVALID. */
+/** Passes on another program's observation, or that a host's fault has cleared. Errors: REQUEST_INVALID. */
 export function report({ vm: { guard } }: ReplicaEngine, params: AdminParams<'report'>, now: number): void {
   const { source, scope, severity, detail } = params;
   if (severity === 'mended') {

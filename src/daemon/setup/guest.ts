@@ -41,7 +41,7 @@ export interface NodeGuest {
   readonly machine: string;
   /** null: there is no emulated machine. */
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
-  /** What a disk that grows is told to, and what has the console. */
+  /** Resizes disks, and provides the console. */
   readonly qemu?: Pick<
     QemuGuest,
     | 'agent'
@@ -105,7 +105,7 @@ export function makeGuest(
   const paths = nodePaths(cluster.directory, node.name);
   const media = mediaDirectory(cluster.directory);
   const template = hardware?.uefiVariables == null ? uefi.variables : join(media, hardware.uefiVariables);
-  // A mail has no room for a long list of features.
+  // A control message has no room for a long list of features.
   const model = digestOf(modelOf(vm));
   // Nothing for those that there were before.
   const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;

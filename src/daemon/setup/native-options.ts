@@ -158,7 +158,7 @@ function addressBytes(address: string): Uint8Array {
   return Uint8Array.from(address === '' ? [] : address.split('.').map(Number));
 }
 
-/** None: any. By a card whose address Falcon does not know, the guest may use any as well. */
+/** Empty: any address. That also applies if a NIC's address is unknown to Falcon. */
 function addressesOf(vm: QemuVmConfig): readonly string[] {
   if (vm.moreAddresses === null) return [];
   return [...cardsOf(vm).flatMap(({ address }) => address ?? []), ...vm.moreAddresses];

@@ -14,9 +14,10 @@ import { slotsOf } from '../../lib/hardware.js';
 import { policyOf } from '../../lib/release-mode.js';
 
 /**
- * By the paths of the configuration. Leases and elections rest on times that all keep, a commit on a disk that all force; rings
- * are written by one member and read by another; a guest becomes a copy only of one that is built alike; and outputs are compared
- * by hashes of the same bytes. What a member does for itself alone is not here, nor addresses, which change when a member moves.
+ * The settings that must be equal on all members, by their paths in the configuration. Leases and elections
+ * need equal timeouts, and commits equal durability. One member writes the rings that another reads, a
+ * checkpoint loads only into an identical machine, and output hashes must cover the same bytes. Local
+ * settings are omitted, and so are addresses, which change when a member moves.
  */
 export function termsOf(
   config: ClusterConfig,
@@ -65,7 +66,7 @@ export function termsOf(
   };
 }
 
-/** While they change, a member says what it has and what comes. */
+/** During a change, a member reports both its current and its next values. */
 function timesOf({ inForce, next }: SafetyState): Terms {
   return Object.fromEntries(
     timingKeys.map((key) => {
@@ -75,7 +76,10 @@ function timesOf({ inForce, next }: SafetyState): Terms {
   );
 }
 
-/** A disk may be growing: members whose disks have other sizes vote together, and make no copies of each other's. */
+/**
+ * Sizes are omitted, since a disk may be growing. Members with different sizes vote together, but do not
+ * resync each other.
+ */
 function disksOf({ disks }: QemuVmConfig): string {
   return disks.map(({ name, bus }) => `${name} ${bus}`).join(', ') || 'none';
 }
@@ -103,7 +107,7 @@ function termOf(value: unknown): string {
   return json.length <= 40 ? json : `digest ${createHash('sha256').update(json).digest('hex').slice(0, 12)}`;
 }
 
-/** They may be long: a digest tells whether they are the same. */
+/** Masks may be long, so their digest is compared. */
 function masksOf(masks: ClusterConfig['output']['masks']): string {
   if (masks.length === 0) return 'none';
   const digest = createHash('sha256').update(JSON.stringify(masks)).digest('hex').slice(0, 12);

@@ -1,7 +1,8 @@
 /**
- * Whether all of the log is on disk. With `durability: memory` it is written and not forced, so after a crash it may lack
- * what was acknowledged. A word beside the log says so, from before the first such write until a clean stop has forced
- * all of it. It tells how the log was written, whatever the configuration says by the next start.
+ * Records whether the entire log is fsynced. With `durability: memory` it is written without fsync, so after
+ * a crash it may lack acknowledged entries. A marker beside the log records that, from before the first such
+ * write until a clean stop has fsynced the log. It describes how the log was written, regardless of the
+ * configuration at the next start.
  */
 import { closeSync, existsSync, fsyncSync, openSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,7 +14,7 @@ import { Serial } from '../../lib/serial.js';
 const words = { forced: 'forced\n', written: 'written\n' } as const;
 
 export class ForcedLog {
-  /** Whether the log had been forced when its last writer ended, however that was. */
+  /** Whether the log was fsynced when its last writer exited, cleanly or not. */
   readonly whole: boolean;
   private readonly directory: string;
   private readonly path: string;
@@ -32,17 +33,17 @@ export class ForcedLog {
     return this.said === words.written;
   }
 
-  /** Entries are written and not forced from now on. */
+  /** From now on, entries are written without fsync. */
   writes(): Promise<void> {
     return this.say(words.written);
   }
 
-  /** Somebody else has forced what was written, and forces all that comes. */
+  /** The data plane has fsynced the log, and fsyncs all further entries. */
   isForced(): Promise<void> {
     return this.say(words.forced);
   }
 
-  /** Forces what was written. Only while nobody writes, and after a loss is remembered in the vote file. */
+  /** Fsyncs the log. It must have no writer, and any loss must already be recorded in the hard state. */
   force(): void {
     if (this.said === words.forced) return;
     for (const file of readdirSync(this.directory)) force(join(this.directory, file));

@@ -1,7 +1,7 @@
 /**
- * What a node must not forget when it stops: which members were replaced by other hosts, with whom it has shared a log,
- * for how long a heartbeat that it acknowledged may bind it, and what the log has made of that. One small file in the node's directory, written anew and
- * forced before anything relies on it.
+ * The state that a node keeps across restarts: which members were replaced, which peers it has shared a log
+ * with, how long its acknowledged heartbeats may bind it, and the safety settings from the log. It is one
+ * small file in the node's directory, replaced and fsynced before anything relies on it.
  */
 import { join } from 'node:path';
 
@@ -25,7 +25,7 @@ interface Remembered {
   readonly membership?: Membership;
   /** The VM was recovered without this node. */
   readonly retired?: true;
-  /** By name: the newest host in its place that was met, or told of. */
+  /** By member name: its newest host, known from a connection or from another member. */
   readonly places: Readonly<Record<string, Place>>;
   /** By name: where a member answered last. */
   readonly met?: Readonly<Record<string, Place>>;

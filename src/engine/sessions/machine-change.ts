@@ -1,5 +1,5 @@
 /**
- * Makes this member's machine what the cluster record says, while its guest runs: disks grow, CD-ROM images
+ * Makes this member's machine match the cluster record, while its guest runs: disks grow, CD-ROM images
  * change, and added devices are plugged in. Every member does that by itself, also after a restart or a
  * failover, so a committed change needs no coordinator.
  *

@@ -8,7 +8,7 @@
  *   4. The primary restarts, and adopts its guest, which then gets the device (machine-change.ts).
  *   5. The primary records that the change is complete. A member that has missed step 3 restarts now.
  *
- * A backup keeps its guest until step 3, so if it takes over before that, it begins again at step 2.
+ * A backup keeps its guest until step 3, so if it becomes the primary before that, it begins again at step 2.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { isInSync } from '../../guest/rank.js';

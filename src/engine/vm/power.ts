@@ -113,7 +113,7 @@ export class Power {
    */
   shutDownAlone(now: Milliseconds): void {
     this.ports.keeper.send({ type: 'power-button', unrecorded: true });
-    // No other member can take over now. If a majority returns first, `decide` keeps the press from it.
+    // No failover is possible now. If a majority returns first, `decide` keeps the press from it.
     this.press(now, { cause: 'host-shutdown', inSync: [] });
   }
 

@@ -46,7 +46,7 @@ export class ShapeChange {
     return this.commit(hotPlugOrder(this.order, this.own, shapes), view);
   }
 
-  /** On the primary of `view`, whose guest has the device. It may be repeated until the record says so. */
+  /** On the primary of `view`, whose guest has the device. It may be repeated until the record shows it. */
   completeHotPlug(view: View): void {
     const { order } = this;
     if (order?.hotPlug === undefined) return;

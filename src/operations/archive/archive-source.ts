@@ -62,7 +62,10 @@ export function chooseSource(rows: readonly StatusRow[], name: string | null): R
   );
 }
 
-/** `neededFor` alone does not tell: the only backup beside a witness may stop, but cannot do without checkpoints. */
+/**
+ * `neededFor` alone is not enough: the only backup beside a witness may stop, but cannot do without
+ * checkpoints.
+ */
 function isSpare(primary: ReplicaStatus, node: string): boolean {
   const verdict = verdictOf(primary);
   const member = memberIn(verdict, node);

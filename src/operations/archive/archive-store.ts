@@ -30,7 +30,10 @@ export interface Destination {
   readonly openImage: typeof qcow2Writer;
   /** The path of the first image. */
   fileOf(description: BackupDescription): string;
-  /** Present in a repository, whose streams end with the disks' history. `newest`: the point that the sender was told of. */
+  /**
+   * Present in a repository, whose streams end with the disks' history. `newest`: the point that was offered
+   * to the sender.
+   */
   readonly repository?: {
     readonly newest: {
       readonly file: string;
@@ -51,7 +54,7 @@ export interface Stored {
   readonly consistency: Consistency;
   readonly crashReason: string | null;
   readonly incremental: boolean;
-  /** Of the disks; null: the sender's release does not tell. */
+  /** Of the disks; null: the sender's release does not report it. */
   readonly readBytes: number | null;
 }
 

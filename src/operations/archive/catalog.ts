@@ -36,7 +36,7 @@ interface Found extends Timed {
   readonly file: string;
   /** What follows its name in the names of the directory, whoever has made those files. */
   readonly suffixes: readonly string[];
-  /** null, and `unreadable` says why: nothing proves that the point is this repository's. */
+  /** null, with the reason in `unreadable`: nothing proves that the point is this repository's. */
   readonly manifest: BackupManifest | null;
   readonly unreadable: string | null;
   /** It is another backup, or a lone file with a point's name. */

@@ -1,6 +1,6 @@
 /**
- * A disk of a point, of which only what is read gets verified. The tables of its images tell where each cluster is stored, and
- * qemu-nbd decompresses it.
+ * A disk of a point, of which only what is read gets verified. The tables of its images record where each
+ * cluster is stored, and qemu-nbd decompresses it.
  */
 import { clusterBytes } from '../../adapters/snapshot/archive-filter.js';
 import type { Range } from '../../adapters/snapshot/archive-filter.js';

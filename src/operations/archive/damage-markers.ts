@@ -14,7 +14,7 @@ export function markDamaged(paths: readonly string[]): boolean {
   try {
     markChain(new Catalog(dirname(paths[0]!), paths));
   } catch {
-    // The target is full or read-only, or the file is a copy outside a repository.
+    // The target is full or read-only, or the file was copied out of a repository.
   }
   return isMarked;
 }

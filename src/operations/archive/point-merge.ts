@@ -2,7 +2,8 @@
  * Merges expired points into a copy of the point that builds on them. The caller holds both locks, and has verified the images:
  * a new checksum must not vouch for old damage.
  *
- * A merged image and its manifest are two renames. So the manifest is announced first, and the image's header tells which is in force.
+ * A merged image and its manifest are two renames. So the manifest is announced first, and the image's header
+ * shows which is in force.
  */
 import { renameSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';

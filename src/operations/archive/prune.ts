@@ -1,6 +1,7 @@
 /**
- * Removes points from a repository, as prune-plan.ts decides. A point is first marked as expired, which takes it off the list, and
- * only the files of such points are ever deleted. After each step every listed point is whole.
+ * Removes points from a repository, as prune-plan.ts decides. A point is first marked as expired, which takes
+ * it off the list, and only the files of such points are ever deleted. After each step every listed point is
+ * complete.
  */
 import { existsSync, lstatSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -107,7 +108,7 @@ export class Pruner {
     const { catalog, context } = this;
     const disks = imagesOf(catalog, run);
     const needs = await roomToMerge(disks, context.work).catch((error: unknown) => {
-      // The verification will tell which image it is.
+      // The verification will find which image it is.
       if (asFalconError(error).code === 'BACKUP_INVALID') return 0;
       throw error;
     });

@@ -16,8 +16,8 @@ export const noticeSchema = z.object({
 export type Notice = z.infer<typeof noticeSchema>;
 
 /**
- * On the server. Until `stop` it also sends empty notices: sshd learns that a client has given up a broken link only by writing to it.
- * `onStep` is called at each progress, and may throw to abort.
+ * On the server. Until `stop` it also sends empty notices: sshd learns that a client has abandoned a broken
+ * link only by writing to it. `onStep` is called at each progress, and may throw to abort.
  */
 export function remoteContext(
   send: (notice: Notice) => void,

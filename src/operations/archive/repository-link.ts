@@ -85,7 +85,7 @@ export async function openTarget(
     throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
   };
   const receive = async (stream: AsyncIterable<Buffer>): Promise<Received> => {
-    // The other side tells why it has stopped reading, and notices a stream that ends early.
+    // The other side reports why it has stopped reading, and notices a stream that ends early.
     forward(work.throttle(stream), child.stdin).catch(() => child.stdin.destroy());
     const { files, ...rest } = await expect('received');
     return { ...rest, files: files.map((file) => `${ssh}:${file}`) };

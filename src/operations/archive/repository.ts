@@ -65,7 +65,7 @@ export const baseSchema = z.object({
 export type Base = z.infer<typeof baseSchema>;
 
 export interface Received extends Stored {
-  /** The room that the point adds; null: the target's release does not tell. */
+  /** The room that the point adds; null: the target's release does not report it. */
   readonly bytes: number | null;
   /** How many points have expired. */
   readonly pruned: number;

@@ -1,8 +1,8 @@
 /**
  * Which points of a repository are kept. No clock is read here, so nothing expires while backups fail.
  *
- * A repository has a time of its own, which follows the points' clocks but stands still across a jump. It orders the points, and
- * gives their ages. A long pause looks like a jump, and is treated as one.
+ * A repository has a time of its own, which follows the points' clocks but does not advance across a jump. It
+ * orders the points, and gives their ages. A long pause looks like a jump, and is treated as one.
  */
 import type { Timing } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';

@@ -31,7 +31,7 @@ export function ownRepository({ directory }: OpenCluster): RepositoryPlace {
   return { target: { ssh: null, directory: join(directory, 'snapshots') }, host: null };
 }
 
-/** null: the VM has no schedule, as far as its hosts tell. */
+/** null: the VM has no schedule, according to its hosts. */
 async function scheduledRepository(place: OpenCluster): Promise<RepositoryPlace | null> {
   try {
     return await scheduledTarget(place);

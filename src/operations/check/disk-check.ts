@@ -1,4 +1,7 @@
-/** `falcon verify --disks`: finds damaged places of the hosts' copies, and mends them where it is known which copy is right. */
+/**
+ * `falcon verify --disks`: finds damaged pages in the members' disk images, and repairs them where it is
+ * known which image is right.
+ */
 import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin/admin-requests.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { DiskCheckResult } from '../../api/admin/status.js';
@@ -58,7 +61,7 @@ export async function checkDisks(
     output.out(`the disks of ${node} are repaired from ${leader}'s`);
   }
   const left = place.config.nodes.filter(({ name, vm }) => vm && name !== primary && !targets.includes(name));
-  // A part of them says nothing of who may have damage from whom.
+  // A partial comparison cannot show which member may have copied damage from which.
   if (left.length > 0)
     output.say(
       `not compared: ${left.map(({ name }) => name).join(', ')} (not selected, or without a consistent guest)`,
@@ -90,8 +93,8 @@ type Ask = <Method extends AdminMethod>(
 ) => Promise<AdminResult<Method>>;
 
 /**
- * To one of `sound`, whose guest has stood still while it was compared: it is brought up to date first, with no more than what was
- * written since. Returns who leads then.
+ * To one of `sound`, whose guest has been paused while it was compared: it is brought up to date first, with
+ * no more than what was written since. Returns who leads then.
  */
 async function handOver(
   place: OpenCluster,
@@ -132,7 +135,7 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
   return found;
 }
 
-/** A disk takes as long as it is large: what goes on is told every now and then. */
+/** A disk takes as long as it is large: progress is reported periodically. */
 function asker(place: OpenCluster, output: Output): Ask {
   return (primary, method, params, step) => {
     const request = place.host(primary).ask(method, params, { timeoutMs: bounds.adminDisksMs });

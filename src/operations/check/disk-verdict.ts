@@ -1,15 +1,15 @@
 /**
- * Whose disk is damaged, when backups' disks were compared with the primary's.
+ * Decides whose disk is damaged, after the backups' disks were compared with the primary's.
  *
- * Damage spreads: whoever is made a copy of a host with a damaged page has that page, too. So that two copies say the same tells only something if
- * neither can have it from the other since the page was damaged.
+ * Damage spreads: a member that is resynced from a host with a damaged page gets that page too. So two equal
+ * disks are evidence only if neither can have been copied from the other since the damage.
  */
 import type { DiskCheckResult } from '../../api/admin/status.js';
 
 export interface DiskVerdict {
   /** Hosts that are damaged somewhere where others are not. */
   readonly damaged: readonly string[];
-  /** Backups that differ from the primary where it cannot be told which is right. */
+  /** Backups that differ from the primary, where it is unknown which side is right. */
   readonly open: readonly string[];
 }
 
@@ -17,7 +17,7 @@ type Place = DiskCheckResult['first'][number];
 /** When all of a host's disks were last made, or found, equal to another one's, in ms since 1970; 0: never. Missing: it cannot be asked. */
 type EqualAt = ReadonlyMap<string, number>;
 
-/** Copies that were made so shortly after each other have no damage in common. */
+/** Images that were synced within this time of each other are assumed to share no damage. */
 const togetherMs = 3_600_000;
 
 export function judgeDisks(results: readonly DiskCheckResult[], equalAt: EqualAt): DiskVerdict {
@@ -37,7 +37,10 @@ export function judgeDisks(results: readonly DiskCheckResult[], equalAt: EqualAt
   return { damaged: [...damaged], open: [...open] };
 }
 
-/** One of them was damaged when it had been equal to the others for the last time, and those that say the same have it from there. */
+/**
+ * Whether one of `these` may have been damaged after it last equalled `others`, and the rest of `these`
+ * copied the damage from it.
+ */
 function mayBeDamage(these: readonly string[], others: readonly string[], equalAt: EqualAt): boolean {
   const at = (host: string): number => equalAt.get(host) ?? 0;
   return these.some((origin) => {

@@ -3,7 +3,7 @@ import { describeCluster, makeCluster, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
 
-/** Nothing that a client feels waits for the manager: it can take its time, and leaves processors to guests. */
+/** No client waits for the manager, so it can be slow and leave the CPUs to guests. */
 const calm = {
   timing: {
     ...{ heartbeatMs: 100, leaseMs: 1000, driftMarginMs: 50, retryMs: 200, stallMs: 2000 },

@@ -64,7 +64,7 @@ export async function addVm(
   };
   refuse(vms.find((vm) => vm.name === name));
   const choose: Choose = async (demand, replicas, except = []) => {
-    // Of a host that was added a moment ago nobody knows yet whether it is well.
+    // The health of a host that was just added is not known yet.
     const isAsked = async (): Promise<boolean> =>
       (await fleetStatus(fleet)).hosts.every(({ healthy }) => healthy !== null);
     await waitUntil(isAsked, { timeoutMs: boundsOf(fleet).adminTransferMs, everyMs: boundsOf(fleet).pollMs });
@@ -129,7 +129,7 @@ export async function removeVm(fleet: OpenCluster, name: string): Promise<void> 
   const vm = vms.find((one) => one.name === name);
   const host = hosts.find((one) => one.name === vm?.members[0]?.host);
   const alone = vm?.members.length === 1 && host?.provider === 'kvm' ? sessionWith(host.reach) : null;
-  // Its host has to hear that it starts the VM by itself again: better to fail before anything has changed.
+  // Its host must be notified that it starts the VM by itself again, so fail before anything has changed.
   await alone?.request('clusters', {}, boundsOf(fleet).adminSlowMs);
   await orderFleet(fleet, { type: 'remove-vm', vm: name });
   await alone?.request('permit', { cluster: vm!.cluster, always: true }, boundsOf(fleet).adminSlowMs);

@@ -70,7 +70,7 @@ export function removeDisk(name: string): ShapeEdit {
   };
 }
 
-/** Says why the disk must stay, after its name; null: it may be removed. */
+/** Why the disk must stay, to follow its name; null: it may be removed. */
 function objectionTo({ disks, firmware, hardware, domain }: QemuVmConfig, name: string): string | null {
   // The journal of all disks is named after the first.
   if (disks[0]!.name === name) return "is the VM's first disk, which cannot be removed";

@@ -50,7 +50,7 @@ export async function resizeDisk(
       'DISK_FAILED',
       `all hosts have to make room, and ${silent.join(', ')} cannot be reached from here`,
     );
-  // Whoever leads comes last: what its guest writes there, the others' can write by then.
+  // The primary comes last, so that the backups can hold whatever its guest writes to the new space.
   const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
   const progress = new Progress(output);
   const ask = (node: string, step: AdminParams<'grow-disk'>['step']): Promise<unknown> =>
@@ -70,7 +70,10 @@ export async function resizeDisk(
   return { disk, grown: nodes.map(({ node }) => node), absent };
 }
 
-/** The primary that commits the size; null: a member runs an older release, so each is told. Errors: DISK_FAILED. */
+/**
+ * The primary that commits the size; null: a member runs an older release, so each is notified. Errors:
+ * DISK_FAILED.
+ */
 function committer(rows: readonly StatusRow[]): ReplicaStatus | null {
   if (answered(rows).some(isLegacy)) return null;
   const primary = primaryOf(rows);

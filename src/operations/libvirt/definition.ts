@@ -180,7 +180,7 @@ function setBootFiles(xml: DomainXml, { vm, files }: Replica, own: DomainXml | n
   }
 }
 
-/** An earlier release has told all NICs the same. Returns whether one has changed. */
+/** An earlier release has given all NICs the same MTU. Returns whether one has changed. */
 function setMtus(xml: DomainXml, vm: QemuVmConfig): boolean {
   let changed = false;
   for (const device of devicesOf(

@@ -52,7 +52,10 @@ export interface ReleasePlan {
   readonly warnings: readonly string[];
   /** What its next boot has beyond the running VM. */
   readonly notes: readonly string[];
-  /** The definitions that the operator has to see: the first, and the next boot's if a change is pending. An obstacle says why. */
+  /**
+   * The definitions that the operator has to see: the first, and the next boot's if a change is pending. An
+   * obstacle gives the reason.
+   */
   readonly toReview: readonly string[];
 }
 

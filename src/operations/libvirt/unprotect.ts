@@ -4,7 +4,7 @@
  *   1. libvirt has started the domain on trial. This host's replica becomes the primary, and all other members are removed.
  *   2. It gets a handover record, so it boots nothing. Its images get second names, so there is no copy that could go stale.
  *   3. The guest is migrated, and both QEMUs are paused; or it is shut down. Until now a failure resumes Falcon's guest.
- *   4. The record says `released`. The domain is defined and runs, and the cluster is removed.
+ *   4. The record becomes `released`. The domain is defined and runs, and the cluster is removed.
  */
 import { once } from 'node:events';
 import {
@@ -285,7 +285,7 @@ async function awaitService(cluster: OpenCluster): Promise<void> {
   await waitUntil(async () => serves(await fetchAll(cluster)), { timeoutMs, everyMs });
 }
 
-/** A restore goes on after the command that asked for it. */
+/** A restore outlives the command that requested it. */
 async function settledState({ libvirt, release }: Job): Promise<DomainState> {
   let state: DomainState = 'off';
   await waitFor('libvirt does not finish loading the guest', async () => {

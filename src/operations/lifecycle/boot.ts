@@ -76,7 +76,7 @@ function lossLines(given: readonly AwaitedMember[], rows: readonly StatusRow[]):
   ];
 }
 
-/** What there is to go on with. Errors: BOOT_REFUSED if `from` has no whole guest. */
+/** Describes the guests that could continue. Errors: BOOT_REFUSED if `from` has no consistent guest. */
 function guestLines(from: string | null, rows: readonly StatusRow[]): string[] {
   const whole = answered(rows).filter(hasRunningGuest);
   if (from !== null && !whole.some(({ node }) => node === from))

@@ -1,4 +1,4 @@
-/** Giving up a guest that is frozen, or that waits for its daemon. */
+/** Discards a guest that is frozen, or that waits for its daemon. */
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { falconCommand } from '../../lib/shell.js';
 import type { Output } from '../output.js';

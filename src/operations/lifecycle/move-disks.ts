@@ -252,7 +252,7 @@ function keepPlacement(directory: string, node: string, placement: DiskPlacement
   return openCluster(directory);
 }
 
-/** Tells the other hosts and their daemons, so that a later `falcon reload` finds no difference. */
+/** Updates the other hosts and their daemons, so that a later `falcon reload` finds no difference. */
 async function publish(directory: string, node: string, placement: DiskPlacement): Promise<OpenCluster> {
   const cluster = keepPlacement(directory, node, placement);
   if (hasMachines(cluster))

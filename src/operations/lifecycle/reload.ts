@@ -133,7 +133,7 @@ function needsRestart({ changes }: Replica, index: number): boolean {
   );
 }
 
-/** The directory may be a host's own, whose daemon must go on accepting the secret that it replaces. */
+/** The directory may be a host's own, whose daemon must keep accepting the secret that it replaces. */
 async function renewSecret(cluster: OpenCluster): Promise<void> {
   const secret = newSecret();
   for (const { name } of cluster.config.nodes) await cluster.host(name).changeSecret('accept', secret);

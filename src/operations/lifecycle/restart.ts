@@ -52,7 +52,7 @@ export async function restartCluster(
   );
 }
 
-/** One after the other; each is a full copy before the next one ends. Errors: those of restartOne, INTERRUPTED. */
+/** One at a time: each has rejoined before the next one stops. Errors: those of restartOne, INTERRUPTED. */
 export async function restartReplicas(
   cluster: OpenCluster,
   nodes: readonly string[],

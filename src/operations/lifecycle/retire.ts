@@ -12,7 +12,10 @@ import { renameAside } from '../../lib/rename-aside.js';
 import { repositoryRoot } from '../../lib/root.js';
 import type { Output } from '../output.js';
 
-/** Renames the directory of a former member, if there is one. Its disks may be the only other copy. Returns the new path. */
+/**
+ * Renames the directory of a former member, if there is one. Its disks may be the only other replica of the
+ * data. Returns the new path.
+ */
 export function putAside(directory: string, node: string): string | null {
   const path = nodePaths(directory, node).directory;
   return existsSync(path) ? renameAside(path, `${path}.removed`) : null;

@@ -62,7 +62,7 @@ export async function spreadSecret(cluster: OpenCluster): Promise<void> {
   }
 }
 
-/** Tells the daemons that run. */
+/** Notifies the running daemons. */
 export async function reloadPeers({ config, host }: OpenCluster): Promise<void> {
   for (const { name } of config.nodes)
     if ((await host(name).fate()).running) await host(name).ask('reload-peers');

@@ -106,7 +106,7 @@ async function tellDifference(place: OpenCluster, node: string, output: Output):
     if (changesOf(await place.host(node).config(), place.config).length > 0)
       output.say(`${node}: its falcon.json differs from the one here; falcon reload shows how`);
   } catch {
-    // It was not started, which is said already.
+    // It was not started, which has been reported already.
   }
 }
 
@@ -142,7 +142,7 @@ export function awaitService(place: OpenCluster, interrupt: Interrupt, output: O
   return tellService({ place, node: null }, false, interrupt, output);
 }
 
-/** Waits for what was started, and says what came of it. */
+/** Waits for what was started, and reports the outcome. */
 async function tellService(
   { place, node }: Started,
   noWait: boolean,

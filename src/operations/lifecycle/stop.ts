@@ -43,7 +43,10 @@ export async function stopReplicas(
   );
 }
 
-/** A host that this command cannot reach, and the replicas can, would go on alone. Errors: HOST_UNREACHABLE. */
+/**
+ * A host that this command cannot reach, and the replicas can, would keep running alone. Errors:
+ * HOST_UNREACHABLE.
+ */
 export async function requireRunningHosts(place: OpenCluster): Promise<void> {
   const rows = await fetchAll(place);
   const peers = answered(rows).flatMap((row) => row.peers.filter((peer) => isHeard(peer, boundsOf(place))));

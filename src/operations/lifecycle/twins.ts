@@ -19,7 +19,7 @@ import { answered, fetchAll } from '../replicas.js';
 const originSchema = z.object({
   /** The cluster that the backup was taken of. */
   from: z.string(),
-  /** An operator has said that it may run beside that one. */
+  /** An operator has allowed it to run beside that one. */
   allowTwin: z.boolean(),
   /** When this cluster last took that one's place as a promoted standby, in ISO 8601. */
   promotedAt: z.string().optional(),

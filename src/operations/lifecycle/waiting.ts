@@ -1,4 +1,4 @@
-/** Waiting until a cluster serves, or until one replica is a full copy, with a word about how far it is now and then. */
+/** Waits until a cluster serves, or until one replica has rejoined, and reports the progress periodically. */
 import type { NodeConfig } from '../../api/config/config.js';
 import { hasReadyGuest, hasRunningGuest, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
@@ -44,7 +44,10 @@ export class StillStartingError extends FalconError {
   }
 }
 
-/** Waits for an open gate and the initial sync, or until the VM waits for an absent member. Errors: START_FAILED with what the log of the failed one says, INTERRUPTED. */
+/**
+ * Waits for an open gate and the initial sync, or until the VM waits for an absent member. Errors:
+ * START_FAILED with the reason from the failed daemon's log, INTERRUPTED.
+ */
 export async function waitForService(
   place: OpenCluster,
   interrupt: Interrupt,
@@ -114,7 +117,7 @@ function silenceText({ port, ready }: QemuVmConfig, booting: boolean): string {
   return `GUEST_NOT_READY: the VM runs, ${ready === 'agent' ? 'its guest agent does not respond' : 'and is not ready'}`;
 }
 
-/** Waits until one replica is a full copy. Errors: START_FAILED with what it waits for, INTERRUPTED. */
+/** Waits until one replica has rejoined. Errors: START_FAILED with what it waits for, INTERRUPTED. */
 export async function waitForReplica(
   place: OpenCluster,
   node: NodeConfig,
@@ -206,7 +209,7 @@ function failIfIncompatible(node: string, primary: ReplicaStatus | null): void {
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
 }
 
-/** Errors: START_FAILED if a daemon on this machine has ended. On a machine of its own it is started anew. */
+/** Errors: START_FAILED if a daemon on this machine has ended. On a machine of its own it is restarted. */
 async function failIfOneEnded(place: OpenCluster, rows: readonly StatusRow[]): Promise<void> {
   if (hasMachines(place)) return;
   for (const { node, ...row } of rows) {
@@ -217,7 +220,7 @@ async function failIfOneEnded(place: OpenCluster, rows: readonly StatusRow[]): P
   }
 }
 
-/** How far the disks of this member are, while it is made a copy. */
+/** The progress of this member's disks during its resync. */
 function fillText(rows: readonly StatusRow[], node: string): string {
   const active = primaryOf(rows)?.sync.active ?? null;
   return active?.peer === node ? progressText(active) : '';
@@ -241,8 +244,8 @@ function details(rows: readonly StatusRow[]): string {
 }
 
 /**
- * The VM waits for members that may have the last copy of its guest. That can take for ever and is for an operator to end,
- * which takes replicas that run: they are left as they are.
+ * The VM waits for members that may have its last consistent guest. Only an operator can end that wait, which
+ * needs running replicas, so they are left as they are.
  */
 function longWait(place: OpenCluster, rows: readonly StatusRow[]): Waited | null {
   const { directory } = place;

@@ -18,7 +18,7 @@ export async function moveMember(
   obey(cluster, token);
   const directory = join(hostedClusters, cluster);
   if (host === null) return void (await startCluster(directory, { node, noWait: true }, output));
-  // The new host most likely has the same list, and would refuse only after the old replica was given up.
+  // The new host most likely has the same list, and would refuse only after the old replica was removed.
   AllowedPaths.read()?.requireConfig(openPlace(directory), null);
   await replaceMember(directory, { node, host, address: null, stop, start: true }, output);
 }

@@ -76,7 +76,8 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   let survivors: Survivors;
   try {
     survivors = await othersServe(place, name, ended ? boundsOf(place).adminSlowMs : 0);
-    // First the others: from here on the old host is not let in. The primary refuses if it hears that one.
+    // First the other members, which refuse the old host from then on. The primary refuses the change while
+    // that host is connected.
     await commitReplacement(place, survivors, { node: name, ...now });
   } catch (error) {
     if (ended && (await place.host(name).start())) output.say(`${name} runs again where it was`);
@@ -117,7 +118,10 @@ async function endOrphan(
   }
 }
 
-/** Returns whether it ran. One that cannot be ended, and that nobody hears, is shut out all the same. Errors: those of stopReplica. */
+/**
+ * Returns whether it ran. A replica that cannot be stopped, and that no member can reach, is excluded anyway.
+ * Errors: those of stopReplica.
+ */
 async function endFirst(place: OpenCluster, name: string, output: Output): Promise<boolean> {
   try {
     return await stopReplica(place, nodeNamed(place.config, name), output);

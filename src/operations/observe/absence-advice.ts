@@ -1,4 +1,7 @@
-/** Advice about members that are absent. How far this command got with each tells a dead host from a stopped daemon. */
+/**
+ * Advice about members that are absent. How far this command got with each distinguishes a dead host from a
+ * stopped daemon.
+ */
 import type { PeerStatus, StatusRow } from '../../api/admin/status.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import { isDenial } from '../../hosts/ssh.js';
@@ -58,7 +61,7 @@ export function absenceAdvice(sighting: Sighting, nodes: readonly string[], serv
   );
 }
 
-/** `nodes` do not answer this command, and no member tells whether they run. */
+/** `nodes` do not answer this command, and no member reports whether they run. */
 export function ignoranceAdvice(sighting: Sighting, nodes: readonly string[]): Advice | null {
   const those = (absence: Absence): string[] => nodesThatAre(sighting, nodes, absence);
   const unasked = [...those('silent'), ...those('denied')].sort();
@@ -108,7 +111,7 @@ function silentAdvice(
   if (node === undefined) return null;
   const present = sighting.rows.map((row) => row.node).filter((name) => !absent.includes(name));
   const [it, its] = nodes.length === 1 ? ['it is', 'its'] : ['they are', 'their'];
-  // If ssh does not reach a member that runs either, silence says nothing about a host.
+  // If ssh does not reach a member that runs either, silence proves nothing about a host.
   const mayBeUp = nodesThatAre(sighting, present, 'silent').length > 0;
   const replace = falconCommand(
     'member replace',

@@ -77,7 +77,8 @@ export class SerialRelay implements Relay {
 }
 
 /**
- * The viewer sees one VNC server. It gets only whole messages, and each new guest is told the viewer's settings and asked for the whole screen.
+ * The viewer sees one VNC server. It gets only whole messages, and each new guest is sent the viewer's
+ * settings and asked for the whole screen.
  */
 export class VncRelay implements Relay {
   private readonly viewer: Duplex;

@@ -79,7 +79,7 @@ export function verdictAdvice(sighting: Sighting, status: ReplicaStatus): Advice
   if (outage === 'booting' || outage === 'failover') return watch(sighting);
   if (outage === 'blocked') return repair(members) ?? watch(sighting);
   if (outage === null && verdict.disksDiffer !== undefined)
-    // It repairs what it can, and otherwise says how to find out whose disk is right.
+    // It repairs what it can, and otherwise explains how to find out whose disk is right.
     return repair(concerns(verdict)) ?? runWith(sighting, leaderOf(status), 'verify', '--disks');
   if (outage !== 'waiting') return repair(concerns(verdict));
   // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.

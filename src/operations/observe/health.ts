@@ -37,13 +37,13 @@ export interface Health {
   readonly action?: string;
   /** The member whose guest serves clients. Absent: none is known to. */
   readonly servesOn?: string;
-  /** What is wrong with the scheduled backups, as `reason` says too. Absent: nothing. */
+  /** What is wrong with the scheduled backups, also given in `reason`. Absent: nothing. */
   readonly backups?: string;
-  /** The settings that switch a guarantee off, as `reason` says too. Absent: none. */
+  /** The settings that switch a guarantee off, also given in `reason`. Absent: none. */
   readonly weakSettings?: readonly string[];
-  /** The paths between members that are down, as `reason` says too. Absent: none. */
+  /** The paths between members that are down, also given in `reason`. Absent: none. */
   readonly deadPaths?: readonly string[];
-  /** The cluster is a standby, as `reason` says too. Absent: it is none. */
+  /** The cluster is a standby, also given in `reason`. Absent: it is none. */
   readonly standby?: StandbyStatus;
 }
 

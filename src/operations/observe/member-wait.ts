@@ -1,4 +1,4 @@
-/** Tells the operator what a slow request about one member waits for. */
+/** Shows the operator what a slow request about one member waits for. */
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { statusOf } from '../../hosts/open-cluster.js';

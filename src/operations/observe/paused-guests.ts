@@ -1,4 +1,4 @@
-/** What a guest that has outlived its daemon waits for, and how an operator gives it up. */
+/** What a guest that has outlived its daemon waits for, and how an operator discards it. */
 import type { StatusRow } from '../../api/admin/status.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { falconCommand } from '../../lib/shell.js';

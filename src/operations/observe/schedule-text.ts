@@ -1,4 +1,4 @@
-/** A backup schedule and its troubles, in words. */
+/** A backup schedule and its failures, in words. */
 import type { ScheduleStatus, StatusRow } from '../../api/admin/status.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';

@@ -55,7 +55,7 @@ export interface RevertParams {
   readonly check?: boolean;
   /** How long the guest may take to shut down before its power is cut. */
   readonly graceMs?: number;
-  /** Called before anything changes, with the sentence that says what is lost. Rejects to abort. */
+  /** Called before anything changes, with the sentence that describes what is lost. Rejects to abort. */
   readonly confirm: (loss: string) => Promise<void>;
 }
 

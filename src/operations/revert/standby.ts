@@ -30,7 +30,7 @@ import type { Target } from './point-update.js';
 
 export interface Conversion {
   readonly from: ArchiveTarget;
-  /** Called before disks that have been in use are overwritten, with the sentence that says so. Rejects to abort. */
+  /** Called before disks that have been in use are overwritten, with a warning. Rejects to abort. */
   readonly confirm: (loss: string) => Promise<void>;
 }
 
