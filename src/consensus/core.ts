@@ -128,7 +128,7 @@ export class Core {
       transfer: s.transfer === null ? null : { to: s.transfer.to, phase: s.transfer.phase },
       followers: peersAt(s, 'following'),
       apart: peersAt(s, 'apart'),
-      anew: begunAnew(s),
+      anew: restartedLogs(s),
     };
   }
 }
@@ -137,7 +137,7 @@ function peersAt(s: State, stage: Peer['stage']): NodeId[] {
   return s.role === 'primary' ? s.peerIds.filter((node) => s.peer(node).stage === stage) : [];
 }
 
-function begunAnew(s: State): ReadonlyMap<NodeId, Op> {
+function restartedLogs(s: State): ReadonlyMap<NodeId, Op> {
   const begun = peersAt(s, 'following').map((node) => ({ node, base: s.peer(node).base }));
   return new Map(begun.flatMap(({ node, base }) => (base === null ? [] : [[node, base.op + 1] as const])));
 }
@@ -181,7 +181,7 @@ function dispatch(s: State, event: Event): void {
     case 'feed-lost':
       return onFeedLost(s, event);
     case 'doubt':
-      s.guestDoubtful = event.doubtful;
+      s.defersElection = event.doubtful;
       return;
     case 'guest':
       return onGuest(s, event.whole);
@@ -273,14 +273,14 @@ function onProgress(s: State, event: Extract<Event, { type: 'progress' }>): void
 }
 
 function onGuest(s: State, whole: boolean): void {
-  s.guestWhole = whole;
+  s.guestEligible = whole;
 }
 
 function onPeerGuest(s: State, node: NodeId, whole: boolean | null): void {
   const peer = s.peers.get(node);
   if (peer === undefined) return;
-  peer.guestWhole = whole === true;
-  peer.guestUntold = whole === null;
+  peer.guestEligible = whole === true;
+  peer.mayHaveGuest = whole === null;
   if (whole !== true && s.transfer?.automatic === false)
     targetLost(s, node, `replica ${node} no longer has a consistent guest`);
 }

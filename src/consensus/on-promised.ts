@@ -29,7 +29,7 @@ export function onPromised(s: State, event: Extract<Event, { type: 'promised' }>
   s.commitOp = Math.max(s.commitOp, event.tail.commitOp);
   s.lowerAckedAt = event.heartbeatAckedAt;
   if (event.heartbeatAckedAt !== null)
-    s.heardAt = Math.max(s.heardAt ?? event.heartbeatAckedAt, event.heartbeatAckedAt);
+    s.heartbeatAckedAt = Math.max(s.heartbeatAckedAt ?? event.heartbeatAckedAt, event.heartbeatAckedAt);
   const duty = promising.duty;
   switch (duty.kind) {
     case 'stand':

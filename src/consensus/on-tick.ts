@@ -1,7 +1,7 @@
 /** Timers and connection events: failure detection, retransmission and the primary's quorum check. */
 import { assert } from '../lib/assert.js';
-import { askAgain, giveUpAsking, mayStand, startAsking } from './recv-pre-vote.js';
-import { acceptPrimary, showLog } from './recv-follow.js';
+import { askAgain, abandonAsking, mayStand, startAsking } from './recv-pre-vote.js';
+import { acceptPrimary, sendTail } from './recv-follow.js';
 import { retryPeers } from './recv-view-state.js';
 import { askForVotes, loseElection, slowVotersMs, standWhenLeaseOver } from './recv-vote.js';
 import { armElection, requestPromise, resetReplication, resign, trace } from './state.js';
@@ -62,7 +62,7 @@ function noticeOwnPause(s: State): void {
 function excuseShortPause(s: State, pausedMs: Milliseconds): void {
   const paused = pausedMs > s.options.electionTimeoutMinMs / 2;
   if (!paused || s.role === 'primary' || s.hintedAt !== null || s.election.deadline === null) return;
-  if (s.heardAt === null || s.excusedAt > s.heardAt) return;
+  if (s.heartbeatAckedAt === null || s.excusedAt > s.heartbeatAckedAt) return;
   s.excusedAt = s.now;
   s.election.armAt(s.election.deadline + pausedMs);
 }
@@ -96,7 +96,7 @@ function tickCandidacy(s: State): void {
 function tickAsking(s: State): void {
   const asking = s.asking;
   if (asking === null) return;
-  if (s.now >= asking.deadline) giveUpAsking(s);
+  if (s.now >= asking.deadline) abandonAsking(s);
   else if (s.now >= asking.sendAt) askAgain(s);
 }
 
@@ -107,20 +107,20 @@ function tickAsking(s: State): void {
 function tickJoining(s: State): void {
   if (s.promising !== null || s.primary === null || s.role !== 'backup' || s.now < s.joinRetryAt) return;
   if (s.following !== null && !s.following.broken && s.following.done) return;
-  if (s.tail !== null) showLog(s);
-  else if (s.hearsPrimary())
+  if (s.tail !== null) sendTail(s);
+  else if (s.backsLease())
     requestPromise(s, s.hard.view, { kind: 'join', from: s.primary }, 'takes no entries');
 }
 
 function tickElection(s: State): void {
-  if (s.asking !== null || !mayStand(s) || s.hearsPrimary() || s.election.deadline === null) return;
+  if (s.asking !== null || !mayStand(s) || s.backsLease() || s.election.deadline === null) return;
   if (s.now < Math.max(s.election.deadline + lastResortDelayMs(s), s.reroutingUntil)) return;
   s.suspect = s.primary ?? s.suspect;
   startAsking(s);
 }
 
 /** The head start that a member with an impaired guest gives the others: the time of one election. */
-const doubtMs = 15;
+const deferralMs = 15;
 
 /**
  * Rule "guests first": a member that would have to hand over lets members with an eligible guest campaign
@@ -128,13 +128,13 @@ const doubtMs = 15;
  */
 function lastResortDelayMs(s: State): Milliseconds {
   const witness = s.isWitness(s.options.self);
-  if (s.guestWhole && !witness) return s.guestDoubtful ? doubtMs : 0;
+  if (s.guestEligible && !witness) return s.defersElection ? deferralMs : 0;
   const suspect = s.primary ?? s.suspect;
   for (const [node, peer] of s.peers) {
     if (peer.link !== 'up' || node === suspect || s.isWitness(node) || !s.isVoter(node)) continue;
     // That peer has just campaigned, and was refused for its older log.
     if (s.now - peer.olderLogAt < s.options.electionTimeoutMaxMs) continue;
-    if (peer.guestWhole || witness) return lastResortTimeouts * s.options.electionTimeoutMaxMs;
+    if (peer.guestEligible || witness) return lastResortTimeouts * s.options.electionTimeoutMaxMs;
   }
   return 0;
 }
@@ -147,8 +147,8 @@ const joinPatience = 4;
 
 /** The data plane acknowledged a heartbeat. */
 export function onHeard(s: State, event: Extract<Event, { type: 'heard' }>): void {
-  if (s.heardAt !== null && event.at <= s.heardAt) return;
-  s.heardAt = event.at;
+  if (s.heartbeatAckedAt !== null && event.at <= s.heartbeatAckedAt) return;
+  s.heartbeatAckedAt = event.at;
   if (event.view !== s.hard.view || s.promising !== null) return;
   acceptPrimary(s, event.from);
   // A heartbeat that was in flight when the suspicion arose does not clear it.
@@ -163,7 +163,7 @@ export function onHeard(s: State, event: Extract<Event, { type: 'heard' }>): voi
 
 /** Starts a pre-vote as soon as the lease rule allows, with a little jitter. */
 function askSoon(s: State): void {
-  const lapsesAt = s.heardAt === null ? s.now : Math.max(s.now, s.heardAt + s.stickyMs());
+  const lapsesAt = s.heartbeatAckedAt === null ? s.now : Math.max(s.now, s.heartbeatAckedAt + s.stickyMs());
   s.election.armAt(Math.max(lapsesAt + randomBetween(s.options.random, 0, hintSpreadMs), s.votesFrom));
 }
 
@@ -181,7 +181,8 @@ export function onPeerDown(s: State, node: NodeId): void {
 /** Rule "wait for a path": it extends no lease, and delays an election by at most twice `waitMs` per silence. */
 export function onPeerRerouting(s: State, node: NodeId, waitMs: Milliseconds): void {
   if (s.role !== 'primary' && s.primary !== node) return;
-  const lapsedAt = s.role === 'primary' ? s.leaseEndsAt : s.heardAt && s.heardAt + s.options.leaseMs;
+  const lapsedAt =
+    s.role === 'primary' ? s.leaseEndsAt : s.heartbeatAckedAt && s.heartbeatAckedAt + s.options.leaseMs;
   if (lapsedAt === null || s.now > lapsedAt + waitMs) return;
   s.reroutingUntil = s.now + waitMs;
   s.asking = null;

@@ -28,8 +28,8 @@ import type { NodeId } from './types.js';
  * Retry intervals that the data plane gets to truncate or to restart the log. After them, the join starts
  * over.
  */
-const cutPatience = 10;
-const anewPatience = 100;
+const truncatePatience = 10;
+const restartPatience = 100;
 
 /**
  * The checks that `new-view` and `follow` share. True if the sender leads this replica's view and no promise
@@ -76,7 +76,7 @@ export function onNewView(s: State, from: NodeId, message: MessageOf<'new-view'>
   // If this connection already carries entries, the message is late. Otherwise the primary needs the tail
   // again. If the log may have changed since the tail was sent, that takes a new promise.
   if (s.following !== null && !s.following.broken) answerFollowing(s);
-  else if (s.tail !== null) showLog(s);
+  else if (s.tail !== null) sendTail(s);
   else requestPromise(s, message.view, { kind: 'join', from }, 'its log is asked for again');
 }
 
@@ -93,7 +93,7 @@ export function onFollow(s: State, from: NodeId, message: MessageOf<'follow'>): 
   const misfit = followMisfit(s.tail, message);
   if (misfit !== null) {
     trace(s, `follow from op ${message.agreeOp} not carried out: ${misfit}`);
-    showLog(s);
+    sendTail(s);
     return;
   }
   s.following = {
@@ -103,7 +103,7 @@ export function onFollow(s: State, from: NodeId, message: MessageOf<'follow'>): 
     done: false,
     broken: false,
   };
-  s.joinRetryAt = s.now + (message.base === null ? cutPatience : anewPatience) * s.options.retryMs;
+  s.joinRetryAt = s.now + (message.base === null ? truncatePatience : restartPatience) * s.options.retryMs;
   const { view, agreeOp, base } = message;
   s.lastStamp = base === null ? stampAt(s.tail, agreeOp) : { view: base.view, op: base.op };
   if (base !== null) {
@@ -145,7 +145,7 @@ function answerFollowing(s: State): void {
 }
 
 /** Sends the log tail to the primary. Repeated until `follow` arrives. */
-export function showLog(s: State): void {
+export function sendTail(s: State): void {
   assert(
     s.tail !== null && s.primary !== null && s.primary !== s.options.self,
     'no log to show, or nobody to show it to',
@@ -159,7 +159,7 @@ export function joinView(s: State, view: View, from: NodeId): void {
   assert(s.tail !== null, 'joining without a promised log');
   adoptView(s, view, view === s.hard.view ? s.hard.votedFor : null);
   acceptPrimary(s, from);
-  showLog(s);
+  sendTail(s);
 }
 
 /**

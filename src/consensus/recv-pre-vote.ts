@@ -21,7 +21,7 @@ function nextView(s: State): View {
   return Math.max(s.hard.view, s.seenView) + 1;
 }
 
-/** Whether this replica may campaign, stickiness aside (`hearsPrimary`). */
+/** Whether this replica may campaign, stickiness aside (`backsLease`). */
 export function mayStand(s: State): boolean {
   return (
     s.isVoter(s.options.self) &&
@@ -34,7 +34,7 @@ export function mayStand(s: State): boolean {
 }
 
 export function startAsking(s: State): void {
-  assert(mayStand(s) && !s.hearsPrimary(), 'asking for pre-votes out of turn');
+  assert(mayStand(s) && !s.backsLease(), 'asking for pre-votes out of turn');
   const { electionTimeoutMinMs: low, electionTimeoutMaxMs: high, random } = s.options;
   s.asking = {
     view: nextView(s),
@@ -53,7 +53,7 @@ export function askAgain(s: State): void {
   asking.sendAt = s.now + jittered(s.options.random, s.options.retryMs);
   for (const to of s.peerIds) {
     if (asking.granted.has(to) || s.peer(to).link === 'down') continue;
-    send(s, to, { type: 'pre-vote', view: asking.view, last: s.lastStamp, hasGuest: s.guestWhole });
+    send(s, to, { type: 'pre-vote', view: asking.view, last: s.lastStamp, hasGuest: s.guestEligible });
   }
   standIfGranted(s);
 }
@@ -62,7 +62,7 @@ function standIfGranted(s: State): void {
   const asking = s.asking;
   if (asking === null || !isQuorum(asking.granted, s.options.members)) return;
   // This replica is a voter too, so the lease rule applies to it.
-  if (!mayStand(s) || s.hearsPrimary()) return;
+  if (!mayStand(s) || s.backsLease()) return;
   assert(asking.view > s.hard.view, 'standing in a view it may own a vote in');
   requestPromise(s, asking.view, { kind: 'stand', handover: false }, 'pre-votes granted');
 }
@@ -74,7 +74,7 @@ function refusal(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): string | n
   if (s.isStarting()) return 'just started';
   // Rule "stickiness": a voter refuses while a lease may be valid, its own or one that it has acknowledged.
   if (s.role === 'primary' && s.ownLeaseMayRun()) return 'live primary';
-  if (s.role !== 'primary' && s.hearsPrimary()) return 'live primary';
+  if (s.role !== 'primary' && s.backsLease()) return 'live primary';
   if (s.peer(from).outdated) return 'newer membership';
   if (compareViewstamps(ask.last, s.lastStamp) < 0) return 'newer log';
   if (awaitsElection(s, from)) return 'an election is under way';
@@ -101,7 +101,7 @@ function goesFirst(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): boolean 
   if (s.asking === null || s.now >= s.asking.startedAt + duelMs) return false;
   const byLog = compareViewstamps(s.lastStamp, ask.last);
   if (byLog !== 0) return byLog > 0;
-  if (s.guestWhole !== ask.hasGuest) return s.guestWhole;
+  if (s.guestEligible !== ask.hasGuest) return s.guestEligible;
   return s.options.self < from;
 }
 
@@ -136,7 +136,7 @@ export function onPreVoteReply(s: State, from: NodeId, reply: MessageOf<'pre-vot
 }
 
 /** The pre-vote round got no quorum: retry with back-off. */
-export function giveUpAsking(s: State): void {
+export function abandonAsking(s: State): void {
   assert(s.asking !== null, 'nothing to give up');
   s.asking = null;
   s.hintedAt = null;

@@ -88,7 +88,7 @@ function feed(s: State, node: NodeId, peer: Peer): void {
   peer.base = start.base;
   peer.caughtUpOp = own.last.op;
   s.out.push({ type: 'feed', peer: node, view: s.hard.view, agreeOp: start.agreeOp });
-  sayFollow(s, node, peer);
+  sendFollow(s, node, peer);
 }
 
 /**
@@ -96,13 +96,13 @@ function feed(s: State, node: NodeId, peer: Peer): void {
  * member has an eligible guest. Only followers count, because the reports of other peers may be stale.
  */
 function mayHaveLastGuest(s: State, node: NodeId, peer: Peer): boolean {
-  if (s.guestWhole || s.isWitness(node) || peer.tail === null || peer.tail.last.op === 0) return false;
-  for (const [other, { link, stage, guestWhole }] of s.peers)
-    if (other !== node && link === 'up' && stage === 'following' && guestWhole) return false;
-  return peer.guestWhole || peer.guestUntold;
+  if (s.guestEligible || s.isWitness(node) || peer.tail === null || peer.tail.last.op === 0) return false;
+  for (const [other, { link, stage, guestEligible }] of s.peers)
+    if (other !== node && link === 'up' && stage === 'following' && guestEligible) return false;
+  return peer.guestEligible || peer.mayHaveGuest;
 }
 
-function sayFollow(s: State, node: NodeId, peer: Peer): void {
+function sendFollow(s: State, node: NodeId, peer: Peer): void {
   peer.retryAt = s.now + s.options.retryMs;
   const { agreeOp, base, caughtUpOp } = peer;
   send(s, node, { type: 'follow', view: s.hard.view, agreeOp, base, caughtUpOp });
@@ -117,7 +117,7 @@ export function onViewState(s: State, from: NodeId, message: MessageOf<'view-sta
     peer.tail !== null &&
     sameTail(peer.tail, message.tail)
   ) {
-    sayFollow(s, from, peer);
+    sendFollow(s, from, peer);
     return;
   }
   // The peer's log is unchanged, so it still cannot be replicated to.
@@ -166,7 +166,7 @@ export function retryPeers(s: State): void {
   for (const [node, peer] of s.peers) {
     if (s.now < peer.retryAt || peer.link === 'down') continue;
     if (peer.stage === 'unknown') askForLog(s, node, peer);
-    else if (peer.stage === 'fed') sayFollow(s, node, peer);
+    else if (peer.stage === 'fed') sendFollow(s, node, peer);
     else if (peer.stage === 'known' || (peer.stage === 'apart' && !peer.feedLost)) feed(s, node, peer);
   }
 }

@@ -60,7 +60,7 @@ function cheapRefusal(s: State, from: NodeId, request: MessageOf<'vote'>): strin
   }
   // Rule "stickiness". A primary that has not surrendered its lease refuses even a `handover` request.
   if (s.ownLeaseMayRun()) return 'live primary';
-  if (s.role !== 'primary' && !request.handover && s.hearsPrimary()) return 'live primary';
+  if (s.role !== 'primary' && !request.handover && s.backsLease()) return 'live primary';
   return null;
 }
 

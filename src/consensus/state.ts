@@ -36,9 +36,9 @@ export interface Peer {
   /** When this replica last refused it a pre-vote for having an older log. */
   olderLogAt: Milliseconds;
   fsyncMs: Milliseconds;
-  guestWhole: boolean;
+  guestEligible: boolean;
   /** It is not eligible to lead, but may have a guest that restarting its log would stop. */
-  guestUntold: boolean;
+  mayHaveGuest: boolean;
   /**
    * Its replication state, on the primary:
    * - unknown: its log tail is being requested;
@@ -132,7 +132,7 @@ export class State {
   /** When a heartbeat of a view below `hard.view` was last acknowledged, as of the last `promised`. */
   lowerAckedAt: Milliseconds | null = null;
   /** When a heartbeat of any view was last acknowledged, as far as the data plane has reported. */
-  heardAt: Milliseconds | null = null;
+  heartbeatAckedAt: Milliseconds | null = null;
   /**
    * A connection to or from the primary is changing its path. Until then, silence causes no election and no
    * resignation.
@@ -173,8 +173,8 @@ export class State {
   expired: Candidacy | null = null;
   /** When this replica's last vote was sent. */
   votedAt: Milliseconds = -Infinity;
-  guestWhole = false;
-  guestDoubtful = false;
+  guestEligible = false;
+  defersElection = false;
   /** A TimeoutNow that waits for the local log to be durable up to `last`. */
   timeoutNow: { readonly from: NodeId; readonly view: View; readonly last: Viewstamp } | null = null;
 
@@ -244,8 +244,8 @@ export class State {
   }
 
   /** Stickiness: this replica has acknowledged a heartbeat whose lease may still be valid. */
-  hearsPrimary(): boolean {
-    return this.heardAt !== null && this.now < this.heardAt + this.stickyMs();
+  backsLease(): boolean {
+    return this.heartbeatAckedAt !== null && this.now < this.heartbeatAckedAt + this.stickyMs();
   }
 
   /** This replica is the primary and may be releasing output. */
@@ -289,8 +289,8 @@ function newPeer(): Peer {
     outdated: false,
     olderLogAt: -Infinity,
     fsyncMs: 0,
-    guestWhole: false,
-    guestUntold: false,
+    guestEligible: false,
+    mayHaveGuest: false,
     stage: 'unknown',
     tail: null,
     agreeOp: 0,

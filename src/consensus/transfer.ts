@@ -24,7 +24,7 @@ function targetRefusal(s: State, node: NodeId, needsGuest: boolean): string | nu
   if (s.isWitness(node)) return `replica ${node} is a witness`;
   if (peer.link === 'down') return `replica ${node} is not connected`;
   if (peer.stage !== 'following') return `replica ${node} does not follow`;
-  if (needsGuest && !peer.guestWhole) return `replica ${node} has no consistent guest`;
+  if (needsGuest && !peer.guestEligible) return `replica ${node} has no consistent guest`;
   return null;
 }
 
@@ -34,8 +34,8 @@ function bestTarget(s: State, needsGuest: boolean): NodeId | null {
   for (const [node, peer] of s.peers) {
     if (targetRefusal(s, node, needsGuest) !== null || peer.ackedOp < peer.caughtUpOp) continue;
     const than = best === null ? null : s.peer(best);
-    if (than === null || Number(peer.guestWhole) > Number(than.guestWhole)) best = node;
-    else if (peer.guestWhole === than.guestWhole && peer.ackedOp > than.ackedOp) best = node;
+    if (than === null || Number(peer.guestEligible) > Number(than.guestEligible)) best = node;
+    else if (peer.guestEligible === than.guestEligible && peer.ackedOp > than.ackedOp) best = node;
   }
   return best;
 }
@@ -61,7 +61,7 @@ export function onTransfer(s: State, event: Extract<Event, { type: 'transfer' }>
 export function considerHandOver(s: State): void {
   if (s.role !== 'primary' || s.ownTail === null || s.transfer !== null) return;
   const witness = s.isWitness(s.options.self);
-  if (s.guestWhole && !witness) return;
+  if (s.guestEligible && !witness) return;
   if (s.handOver.deadline !== null && !s.handOver.due(s.now)) return;
   const to = bestTarget(s, !witness);
   if (to !== null) begin(s, to, true);
@@ -123,10 +123,10 @@ export function onSurrendered(s: State, event: Extract<Event, { type: 'surrender
     (s.options.electionTimeoutMinMs / 2) * s.handOver.backOffFactor() + voteStorageMs(s, transfer.to);
   transfer.deadline = Math.min(transfer.deadline, s.now + waitMs);
   s.leaseEndsAt = null;
-  sayTimeoutNow(s);
+  sendTimeoutNow(s);
 }
 
-function sayTimeoutNow(s: State): void {
+function sendTimeoutNow(s: State): void {
   const transfer = s.transfer;
   assert(
     transfer !== null && transfer.phase === 'handed' && s.role === 'primary',
@@ -150,7 +150,7 @@ export function transferTick(s: State): void {
         ? 'the target has not taken over'
         : 'not finished within an election timeout',
     );
-  else if (transfer.phase === 'handed' && s.role === 'primary' && s.now >= transfer.sendAt) sayTimeoutNow(s);
+  else if (transfer.phase === 'handed' && s.role === 'primary' && s.now >= transfer.sendAt) sendTimeoutNow(s);
 }
 
 /** The target's connection, stream or guest is gone. */
