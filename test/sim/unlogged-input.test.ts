@@ -3,7 +3,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
-import { backupsOf } from '../../src/api/config/backups.js';
+import { resolveBackups } from '../../src/api/config/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import { Life } from './life.js';
@@ -17,7 +17,7 @@ const seedsMax = 5;
 /** Host by host, as `falcon reload --restart` does it. Each primary dies during an upload. */
 async function change(life: Life, backups: 'auto' | 'passive'): Promise<void> {
   const { world } = life;
-  const differs = backupsOf(world.config) !== backups;
+  const differs = resolveBackups(world.config).kind !== backups;
   Object.assign(world.config.vm, { backups });
   const outdated = new Set(world.nodes);
   for (let deaths = 0; outdated.size > 0 || deaths < 3; deaths++) {

@@ -16,16 +16,37 @@ export type BackupsStatus = BackupMode & {
   readonly repairs?: RepairTotals;
 };
 
-/** `auto` has a choice only where output can leave by comparison, and has to wait for it. */
-export function backupsOf({ vm, output }: ClusterConfig): BackupSetting {
+export interface ResolvedBackups {
+  /** As configured. */
+  readonly setting: BackupSetting;
+  /** The kind that backups have; `auto`: the primary chooses it while the VM runs. */
+  readonly kind: BackupSetting;
+  /** TCP connections get flows, as active backups need. Ports with `immediate` output always get them. */
+  readonly translatesConnections: boolean;
+  /** A primary's input may reach its guest without a log entry. */
+  readonly bypassesLog: boolean;
+}
+
+/** `auto` has a choice only where output is held, and a comparison can release it. */
+const kindOfAuto = { immediate: 'active', compared: 'auto', synchronised: 'passive' } as const;
+
+/**
+ * The only interpretation of `vm.backups`. Translation and logging follow the setting and not the kind: with
+ * `auto`, the log orders every frame even while the backups are passive.
+ */
+export function resolveBackups({ vm, output }: ClusterConfig): ResolvedBackups {
   const setting = (vm.kind === 'qemu' ? vm.backups : undefined) ?? 'active';
-  if (setting !== 'auto') return setting;
-  return ({ immediate: 'active', compared: 'auto', synchronised: 'passive' } as const)[policyOf(output)];
+  return {
+    setting,
+    kind: setting === 'auto' ? kindOfAuto[policyOf(output)] : setting,
+    translatesConnections: setting !== 'passive',
+    bypassesLog: setting === 'passive',
+  };
 }
 
 /** Whether members have rings for the checkpoint stream. They must agree on it, also with those of earlier releases. */
 export function hasStream(config: ClusterConfig): boolean {
-  return backupsOf(config) !== 'active' || policyOf(config.output) === 'compared';
+  return resolveBackups(config).kind !== 'active' || policyOf(config.output) === 'compared';
 }
 
 /** The budget of one checkpoint. */

@@ -5,6 +5,7 @@ import type { BootstrapMember, Refusal, Refusals } from '../../adapters/control/
 import type { NativeLink } from '../../adapters/addon/native.js';
 import { readRdmaRetries } from '../../adapters/host/rdma-retries.js';
 import type { Cluster } from '../../api/directory/cluster.js';
+import { resolveBackups } from '../../api/config/backups.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { nodesById } from '../../api/config/membership.js';
 import type {
@@ -209,15 +210,14 @@ function backupsStatus(
   { cluster, engine, plane }: StatusSources,
   counters: Record<string, number>,
 ): Pick<ReplicaStatus, 'backups'> {
-  const { vm } = cluster.config;
-  if (vm.kind !== 'qemu') return {};
+  if (cluster.config.vm.kind !== 'qemu') return {};
   const passive = engine.vm.admin.passiveMembers.map(
     (member) => nodesById(cluster.config)[member]?.name ?? String(member),
   );
   const stream = plane.progress().stream.totals;
   return {
     backups: {
-      setting: vm.backups ?? 'active',
+      setting: resolveBackups(cluster.config).setting,
       ...engine.vm.admin.status.backupMode,
       passive,
       stream,

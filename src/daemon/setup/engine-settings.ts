@@ -1,5 +1,5 @@
 /** The configuration, as the engine of one replica takes it. The simulator builds its engines with this too. */
-import { backupsOf } from '../../api/config/backups.js';
+import { resolveBackups } from '../../api/config/backups.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { idOf } from '../../api/config/membership.js';
 import type { EngineOptions } from '../../engine/types.js';
@@ -14,6 +14,7 @@ export type EngineSettings = Omit<
 
 export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm'>): EngineSettings {
   const { vm, output, guard } = config;
+  const backups = resolveBackups(config);
   const origin = vm.kind === 'qemu' ? idOf(config, vm.domain?.origin) : -1;
   return {
     ...(origin >= 0 && { firstHost: origin }),
@@ -59,8 +60,8 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
     mailSilenceMs: bounds.mailSilenceMs,
     outputs: { waitMs: output.waitMs, primaryDiverged: output.primaryDiverged },
     release: output.release,
-    backups: backupsOf(config),
-    bypassesLog: vm.kind === 'qemu' && vm.backups === 'passive',
+    backups: backups.kind,
+    bypassesLog: backups.bypassesLog,
     lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
     guard: guardOptions(config),
     whenUnprotected: output.whenUnprotected,

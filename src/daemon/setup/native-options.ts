@@ -4,7 +4,7 @@ import { networkInterfaces } from 'node:os';
 
 import type { NativePlaneOptions, NativeReplicaOptions } from '../../adapters/addon/native.js';
 import { verbsOptions } from '../../adapters/addon/verbs-options.js';
-import { hasStream, stagingMiBOf } from '../../api/config/backups.js';
+import { hasStream, resolveBackups, stagingMiBOf } from '../../api/config/backups.js';
 import { nodePaths, shmDirectory } from '../../api/directory/cluster.js';
 import type { Cluster } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
@@ -39,6 +39,7 @@ export function planeOptions(
   const { log, vm } = config;
   const { heartbeatMs, leaseMs } = ledBy(safety);
   const members = nodesById(config).length;
+  const { translatesConnections, bypassesLog } = resolveBackups(config);
   return {
     self,
     promisedView,
@@ -67,8 +68,8 @@ export function planeOptions(
       ? {
           watchedPort: vm.port,
           flowsMax: vm.connectionsMax,
-          passesAll: vm.backups === 'passive',
-          bypassesLog: vm.backups === 'passive',
+          passesAll: !translatesConnections,
+          bypassesLog,
           vmAddresses: addressesOf(vm),
         }
       : {}),

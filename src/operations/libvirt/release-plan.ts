@@ -11,6 +11,7 @@ import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { originalOf } from '../../adapters/libvirt/placeholder-edits.js';
 import type { Original } from '../../adapters/libvirt/placeholder-edits.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
+import { resolveBackups } from '../../api/config/backups.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -340,7 +341,7 @@ async function obstaclesInCluster(
       remedy: byReboot,
     });
   // The guest's sequence numbers may differ from those on the wire, and plain QEMU does not translate them.
-  else if (qemuVmOf(config).backups !== 'passive' || (primary.counters['flows.flows'] ?? 0) > 0)
+  else if (resolveBackups(config).translatesConnections || (primary.counters['flows.flows'] ?? 0) > 0)
     obstacles.push({
       what: 'connections are translated for active backups, and could break',
       remedy:
