@@ -207,7 +207,7 @@ const qemuVmSchema = z.strictObject({
     .enum(backupSettings)
     .optional()
     .describe(
-      "Whether [backups](../concepts/backup-modes.md) execute the input or receive checkpoints. The primary's value applies. Absent: `active`. New clusters get `auto`.",
+      "Whether [backups](../concepts/backup-modes.md) execute the input or receive checkpoints. The primary's value applies. Absent: `active`. New clusters get `auto`, or `passive` with a witness unless `output.release` is `immediate`.",
     ),
   onPoweroff: z
     .enum(['stop', 'restart'])
