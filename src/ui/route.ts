@@ -30,7 +30,7 @@ export interface VmBackend {
   latency(): LatencyView;
   usage(): UsageView;
   transferLeader(to: string | null): Promise<TransferResult>;
-  /** Returns at once; `view` tells how it goes on. */
+  /** Returns at once; `view` reports its progress. */
   begin<Name extends ActionName>(name: Name, input: ActionInputs[Name]): ActionView;
   /** A VNC server for one viewer. */
   openDisplay(viewOnly: boolean): Promise<Duplex>;

@@ -60,7 +60,7 @@ export class SharedConsole {
       (stream) => stream.destroy(),
       () => undefined,
     );
-    // The next attachment repeats recent output. The skipped byte tells readers to start over.
+    // The next attachment repeats recent output. The skipped byte makes readers start over.
     this.keptFrom += this.kept.length + Math.sign(this.kept.length);
     this.kept = '';
   }

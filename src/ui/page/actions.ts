@@ -11,7 +11,10 @@ import type { OfferName } from './offers.js';
 /** `subject`: as for `offerOf`. `about`: its name for people. */
 export type Button = (name: OfferName, subject?: string, about?: string) => Element;
 
-/** A disabled one keeps the focus, and tells its reason when it is pressed. `locked`: why this page may change nothing. */
+/**
+ * A disabled one keeps the focus, and shows its reason when it is pressed. `locked`: why this page may change
+ * nothing.
+ */
 export function buttonsOf(vm: VmView, locked: string | null): Button {
   return (name, subject = '', about = subject) => {
     const { label, whyNot } = offerOf(vm, name, subject);

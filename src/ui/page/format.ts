@@ -53,7 +53,7 @@ export function listed(names: readonly string[], word: 'and' | 'or' = 'and'): st
   return new Intl.ListFormat('en-GB', { type: word === 'and' ? 'conjunction' : 'disjunction' }).format(names);
 }
 
-/** A package's version goes on with the time of its build and the versions of its QEMUs. */
+/** A package's version continues with the time of its build and the versions of its QEMUs. */
 export function shortVersions(text: string): string {
   return text.replaceAll(/(\d+\.\d+\.\d+)\+[\w.+~-]+/g, '$1');
 }

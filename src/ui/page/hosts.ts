@@ -1,4 +1,4 @@
-/** A card for each host of a VM. It shows the primary's verdict, so it is the same on every member's page. */
+/** A panel for each host of a VM. It shows the primary's verdict, so it is the same on every member's page. */
 import type { HostView, VmView } from '../schemas.js';
 import type { Button } from './actions.js';
 import { badge, html } from './dom.js';
@@ -61,7 +61,7 @@ function standingOf({ primary, outage, standby }: VmView, host: HostView): Stand
   if (standing === null) {
     const keeps = outage?.keptOn.includes(name) === true ? "Keeps the guest's memory, and waits" : 'Waits';
     if (connected) return ['connected', 'warn', `${keeps} for a primary`];
-    // Without any replica's word, a failed ssh says little about a host.
+    // Without any replica's report, a failed ssh proves little about a host.
     return error === null || outage === null
       ? ['unknown', 'none', error?.message ?? 'No current status']
       : ['unreachable', 'bad', error.message];
@@ -70,7 +70,7 @@ function standingOf({ primary, outage, standby }: VmView, host: HostView): Stand
   return standings[standing] ?? [standing, 'none', ''];
 }
 
-/** Its host has said so. The primary's verdict can lag that. */
+/** Its host has reported that. The primary's verdict can lag that. */
 function isNotRunning({ error }: HostView): boolean {
   return error?.code === 'DAEMON_UNREACHABLE';
 }

@@ -13,7 +13,7 @@ type Metric = keyof typeof titles;
 const gapMs = 2500;
 const leastMs = 0.001;
 
-/** A string says why there are no data. */
+/** A string explains why there are no data. */
 export function latencyCharts(latency: LatencyView | string): Element[] {
   const { now = '', points = [] } = typeof latency === 'string' ? {} : latency;
   return (['outputHold', 'checkpointPause'] as const).map((metric) =>

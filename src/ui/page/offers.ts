@@ -8,7 +8,7 @@ export interface Offer {
   readonly label: string;
   /** null: it can be done now. */
   readonly whyNot: string | null;
-  /** What the confirmation says. Absent: there is none. */
+  /** The text of the confirmation. Absent: there is none. */
   readonly consequence?: string;
   /** It interrupts the service, or discards state. */
   readonly isDestructive?: boolean;

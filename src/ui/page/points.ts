@@ -33,7 +33,7 @@ export function scheduleFacts({ schedule, backups, name }: VmView, { last }: Pol
   ];
 }
 
-/** The card is hidden for a VM without a repository. */
+/** The panel is hidden for a VM without a repository. */
 export function drawPoints({ last, problem }: Poll<PointsView>, button: Button): void {
   part('repository').hidden = last === null || (last.points === null && last.error === null);
   if (last === null) return;

@@ -1,4 +1,4 @@
-/** How each state of a VM looks. Each has a shape of its own, so none is told by its colour alone. */
+/** How each state of a VM looks. Each has a shape of its own, so none is distinguished by its colour alone. */
 import type { VmView } from '../schemas.js';
 import { svg } from './dom.js';
 import type { Tone } from './dom.js';

@@ -14,7 +14,7 @@ type Curves = Readonly<Record<string, (point: UsagePoint) => number>>;
 const percent = (ratio: number): string => `${Math.round(100 * ratio)} %`;
 const rate = (bytes: number): string => `${size(Math.round(bytes))}/s`;
 
-/** A string says why there are no data. */
+/** A string explains why there are no data. */
 export function usageCharts(usage: UsageView | string, { cpus }: GuestView): Element[] {
   const { now = '', points = [] } = typeof usage === 'string' ? {} : usage;
   const current = currentOf(now, points, gapMs);
