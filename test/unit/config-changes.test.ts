@@ -1,4 +1,6 @@
 /** What it takes to change each setting. */
+import { isDeepStrictEqual } from 'node:util';
+
 import t from 'tap';
 
 import { changesOf } from '../../src/api/config/config-changes.js';
@@ -57,6 +59,28 @@ t.test('what members compare when they meet changes together', (t) => {
   }
   t.end();
 });
+
+t.test(
+  'a change of vm.backups is refused for a running cluster exactly if members would refuse each other',
+  (t) => {
+    for (const release of ['immediate', 'compared', 'synchronised']) {
+      const settings = ['active', 'auto', ...(release === 'immediate' ? [] : ['passive'])];
+      const configs = settings.map((backups) =>
+        parseConfig({ ...base, output: { release }, vm: { ...base.vm, backups } }),
+      );
+      for (const [i, before] of configs.entries()) {
+        const after = configs[(i + 1) % configs.length]!;
+        const reach = isDeepStrictEqual(termsOf(before), termsOf(after)) ? 'restart' : 'together';
+        t.match(
+          changesOf(before, after),
+          [{ path: 'vm.backups', reach }],
+          `${release}, from ${settings[i]!}`,
+        );
+      }
+    }
+    t.end();
+  },
+);
 
 t.test('onPoweroff and whenUnprotected are absent unless set, and take a restart', (t) => {
   t.notMatch(JSON.stringify(withSection('output', {})), /onPoweroff|whenUnprotected/);

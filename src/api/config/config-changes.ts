@@ -1,4 +1,5 @@
 /** How each setting of a running cluster can be changed. */
+import { hasStream } from './backups.js';
 import type { ClusterConfig } from './config.js';
 import { isRecord } from '../schema.js';
 import { timeoutNames, timeoutOf } from './timeouts.js';
@@ -68,8 +69,10 @@ const whole =
 /** In the order of the file. */
 export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
   return pathsThatDiffer(comparable(before), comparable(after), '').map((path) => {
-    if (path === 'vm.disks' && keepsDisks(before, after))
-      return { path, reach: 'together', remark: together };
+    const isCompared =
+      (path === 'vm.disks' && keepsDisks(before, after)) ||
+      (path === 'vm.backups' && hasStream(before) !== hasStream(after));
+    if (isCompared) return { path, reach: 'together', remark: together };
     const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
     return { path, reach, remark };
   });
