@@ -14,7 +14,7 @@ const out = (line: string): void => void process.stdout.write(`${line}\n`);
 
 const command: Command = {
   name: '',
-  summary: '',
+  summary: 'start the replicas of a cluster on this machine',
   about:
     'Starts one falcond per node of the cluster in DIR on this machine, and makes the network namespaces that\n' +
     'its configuration names. Ends when every daemon answers; a failed start is taken back.\n\n' +
