@@ -83,7 +83,7 @@ export const routes: readonly Route[] = [
       id: 'getPoints',
       method: 'GET',
       path: '/vms/{vm}/points',
-      summary: "List the backup points in the schedule's repository",
+      summary: "List the VM's snapshots and backup points",
       input: nothing,
       result: schemas.backupPoints,
     },

@@ -84,7 +84,7 @@ export const timeoutSettings = {
     max: minute,
     extends: ['transferFailingMs', 'adminVerifyMs'],
     description:
-      "Longest pause of the primary's guest before a checkpoint is aborted. At most `syncStallMs`.",
+      "Longest time for which a checkpoint may pause the primary's guest or hold its input before it is aborted. At most `syncStallMs`.",
   },
   syncStallMs: {
     bound: 'transferProgressWaitMs',
