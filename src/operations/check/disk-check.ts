@@ -51,8 +51,8 @@ export async function checkDisks(
     );
   let leader = primary;
   const { damaged } = verdict;
+  const sound = targets.filter((node) => !damaged.includes(node));
   if (damaged.includes(primary)) {
-    const sound = targets.filter((node) => !damaged.includes(node));
     leader = await handOver(place, primary, sound, ask);
     output.out(`${primary}'s own disk is damaged, so ${leader} is now primary`);
   }
@@ -60,6 +60,9 @@ export async function checkDisks(
     await ask(leader, 'sync', { node, whole: true }, `repairing the disks of ${node}`);
     output.out(`the disks of ${node} are repaired from ${leader}'s`);
   }
+  // The cluster has recorded that each of them differs from the former primary, but not that they equal each other.
+  if (leader !== primary)
+    for (const node of sound.filter((one) => one !== leader)) await requireEqual(leader, node, ask);
   const left = place.config.nodes.filter(({ name, vm }) => vm && name !== primary && !targets.includes(name));
   // A partial comparison cannot show which member may have copied damage from which.
   if (left.length > 0)
@@ -67,6 +70,18 @@ export async function checkDisks(
       `not compared: ${left.map(({ name }) => name).join(', ')} (not selected, or without a consistent guest)`,
     );
   else if (results.every(({ pages }) => pages === 0)) await noteEqual(place, [primary, ...targets]);
+}
+
+async function requireEqual(leader: string, node: string, ask: Ask): Promise<void> {
+  const step = `comparing the disks of ${node} with ${leader}'s`;
+  // The first comparison has left its guest out of sync.
+  await ask(leader, 'sync', { node }, step);
+  const { pages } = await ask(leader, 'check-disks', { node }, step);
+  if (pages > 0)
+    throw new FalconError(
+      'DISKS_DIFFER',
+      `${node} differs from ${leader} after the repair, so the VM is UNPROTECTED. Run falcon verify --disks again`,
+    );
 }
 
 /** By host, for the verdict. */

@@ -35,6 +35,7 @@ void t.test('backup points of a VM', { skip: whyNoNamespaces() ?? false, timeout
   damage(disk, 900 * mebibyte);
   const first = await makePoint(directory);
   t.match(await falcon('verify', directory, '--disks'), { status: 0, out: /own disk is damaged/ });
+  await withProtection(cluster);
   const repaired = await makePoint(directory);
   t.same(
     [first, repaired].map(({ file }) => shows(`${file}.1`, disk)),
