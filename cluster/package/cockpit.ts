@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { cockpitFiles } from '../../src/ui/cockpit-package.js';
+import { cockpitFiles } from './cockpit-files.js';
 
 const [directory] = process.argv.slice(2);
 if (directory === undefined) throw new Error('usage: cockpit.js DIRECTORY');
