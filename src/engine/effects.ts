@@ -3,7 +3,7 @@
  * is on disk, however long that takes. Meanwhile the core gets no ticks and no messages, so the queue stays
  * short.
  */
-import type { Effect, Event, Message, NodeId } from '../consensus/types.js';
+import type { Effect, Event, HardState, Message, NodeId } from '../consensus/types.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
@@ -22,6 +22,7 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
   readonly roster: Pick<Roster, 'follows'>;
   readonly keeper: Pick<GuestKeeper, 'end'>;
   step(event: Event): void;
+  onPersisted(state: HardState): void;
   onEntriesSkipped(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
@@ -81,7 +82,10 @@ export class Effects {
     const { plane, log, handover, clock } = this.ports;
     switch (effect.type) {
       case 'persist':
-        return this.store(() => this.ports.store.write(effect.state));
+        return this.store(async () => {
+          await this.ports.store.write(effect.state);
+          this.ports.onPersisted(effect.state);
+        });
       case 'promise':
         return this.promise(effect);
       case 'send':

@@ -66,6 +66,8 @@ export class ReplicaEngine {
   readonly peers = new Peers();
   private readonly connections: Connections;
   private readonly elections: ElectionWatch;
+  /** `recovering` of the hard state on disk, which is what a restart would find. */
+  private storedRecovering: boolean;
   private leadingView = 0;
   private heartbeatAt = -1;
   /**
@@ -84,6 +86,7 @@ export class ReplicaEngine {
     // longest possible lease before it votes.
     const cautious = { ...given.core, ...longestWaits(given.core, given.adaptiveLease.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
+    this.storedRecovering = given.hardState.recovering;
     this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
     const { plane, clock, log, protocolOf, store, unforcedMark } = ports;
@@ -146,6 +149,7 @@ export class ReplicaEngine {
       store,
       unforcedMark,
       step,
+      onPersisted: ({ recovering }) => (this.storedRecovering = recovering),
       handover: this.handover,
       roster: this.vm.roster,
       keeper: this.vm.guest,
@@ -333,7 +337,7 @@ export class ReplicaEngine {
         [this.safety.state.inForce, this.safety.state.next].every((one) => one?.durability !== 'memory'),
       now: () => ports.clock.now(),
       stopped: () => this.stopped,
-      consensus: () => this.core.status,
+      consensus: () => (this.storedRecovering ? { ...this.core.status, recovering: true } : this.core.status),
       step: (event) => this.step(event),
       fail: (why) => this.fail(why),
       recordDisruption: (record) => ports.activity?.({ type: 'disruption', record }),

@@ -5,6 +5,7 @@ import type { Test } from 'tap';
 import { scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';
 import { suffer } from './gray-faults.js';
+import { replaceMember } from './operations.js';
 
 async function protectedVm(t: Test): Promise<Drill> {
   const drill = new Drill(scriptedPlan(1, [], { backups: 'active', lan: 'learn' }).world);
@@ -35,4 +36,19 @@ void t.test('the event loop of a backup with slow storage hangs', async (t) => {
   await drill.until('slow storage is not reported', () => latency.slowestMs >= 700);
   await suffer(drill, 'event loop hangs', backup);
   t.equal(drill.tolerated, 0);
+});
+
+void t.test('a replaced witness counts only once a power cut would leave it its vote', async (t) => {
+  const drill = new Drill(scriptedPlan(1, [], { witness: true, lan: 'learn' }).world);
+  t.teardown(() => drill.world.close());
+  await drill.until('the VM does not boot', () => drill.tolerated > 0);
+  const witness = drill.world.nodes[2]!;
+  drill.killSilently(witness);
+  await drill.until('the death is not noticed', () => drill.tolerated === 0);
+  await replaceMember(drill, witness);
+  // A report leaves while the hard state is being written.
+  drill.world.setFsync(witness, 80);
+  drill.start(witness);
+  await drill.until('protection does not return', () => drill.tolerated > 0);
+  t.equal(witness.hard.recovering, false);
 });

@@ -27,6 +27,7 @@ void t.test(
       clock: { now: () => now },
       log: (level: string) => deeds.push(level),
       stopped: () => false,
+      onPersisted: () => undefined,
       step: ({ type }: Event) => {
         deeds.push(type);
         effects.run([]);
