@@ -89,6 +89,11 @@ export async function changeMachine(drill: Drill, episode: MachineEpisode): Prom
   const name = drill.random.uint32().toString(16).padStart(64, '0');
   // The guest of another member has chosen other sequence numbers, so its connections are translated.
   if (world.options.backups === 'active') await operations.transfer(drill).then(() => drill.recover());
+  // A primary that an earlier fault has stalled may still hand over, and the order would then fail.
+  await drill.until(
+    "the primary's disk stays stalled",
+    () => judge.server?.engine?.vm.guest.has('disk-stalled') === false,
+  );
   const primary = await drill.primary();
   const members = [primary, ...world.seated.filter((node) => node !== primary)];
   const away = episode.away === undefined ? undefined : members[episode.away];
