@@ -57,6 +57,9 @@ function repairStep(name: string, isReached: (moment: Moment) => boolean): Strea
       const { drawnShare } = ledger;
       ledger.drawnShare = Math.max(drawnShare, 0.3);
       ledger.resume();
+      // An earlier episode may have left the connections untranslated, and no difference is predicted for those.
+      await drill.until('clients are not served', () => ledger.idle);
+      ledger.reconnect();
       const found = await watchFor(drill, name, () => {
         const primary = judge.server;
         const hasRepaired = drill.checkers.passive.repairs > 0;
