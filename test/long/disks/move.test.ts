@@ -54,9 +54,16 @@ const refusals: Step = async (t, { cluster }) => {
   t.match(await move('--path', `h1=${ssd}/one`, '--path', `h2=${ssd}/one`), { err: /would hold two disks/ });
   const small = join(ssd, 'small');
   mkdirSync(small);
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4k,mode=700', 'tmpfs', small]);
-  const full = await move('--storage', small).finally(() => execFileSync('umount', [small]));
-  t.match(full.err, /CHANGE_REFUSED: .* has 4.0 KiB free, and the disks need/);
+  // The image then needs more than the room that every volume must keep free.
+  execFileSync('fallocate', ['--keep-size', '--length', '16M', imageOf(cluster, 'h1')]);
+  for (const [size, why] of [
+    ['4k', /CHANGE_REFUSED: .*small is full/],
+    ['10m', /CHANGE_REFUSED: .* has 10.0 MiB free, and the disks need/],
+  ] as const) {
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size},mode=700`, 'tmpfs', small]);
+    const full = await move('--storage', small).finally(() => execFileSync('umount', [small]));
+    t.match(full.err, why);
+  }
   t.same([await daemonsOf(cluster), loadConfig(cluster.directory)], [daemons, config]);
 };
 
