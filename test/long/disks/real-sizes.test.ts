@@ -8,7 +8,7 @@ import type { Test } from 'tap';
 
 import { shmDirectory } from '../../../src/api/directory/cluster.js';
 import { temporaryDirectory } from '../../support/directory.js';
-import { LiveCluster } from '../../support/live-cluster.js';
+import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 import { answerMs, withProtection } from '../../support/steps/bed.js';
@@ -40,7 +40,9 @@ async function startAndFailOver(t: Test, cluster: LiveCluster): Promise<void> {
   t.teardown(() => client.stop());
   await client.say('write', answerMs);
   const first = await withProtection(cluster);
-  t.equal(first.view, 1, 'one election before the failover');
+  // Two candidates at the start raise the view without a second primary.
+  const { out } = await falcon('events', cluster.directory, '--json');
+  t.equal(out.match(/"decision":"election"/g)?.length, 1, 'one election before the failover');
 
   cluster.signalHost(first, 'SIGKILL');
   const second = await cluster.primary(first.view);
