@@ -22,6 +22,7 @@ import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
+import { redisCli } from '../../support/passive.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 
 const cannot = whyNoNamespaces();
@@ -140,6 +141,8 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
   await t.test('the service hangs in one guest', async (t) => {
     const moved = await run('transfer-leader', '--to', 'h2');
     t.match(moved, { status: 0 }, moved.err);
+    // Otherwise Redis answers BUSY after 5 s, and the guard does not count the time in which QEMU lacks a CPU.
+    t.match(await redisCli(cluster, 'CONFIG', 'SET', 'lua-time-limit', '600000'), 'OK');
     const { view } = await cluster.primary();
     hangService(cluster.place);
     const next = await cluster.primary(view);
