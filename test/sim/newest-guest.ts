@@ -7,10 +7,18 @@ import { bootOpOf, guestRuns } from './engine.js';
 import type { OutputRule } from './output-rule.js';
 import type { SimNode, World } from './world.js';
 
+interface Newest {
+  readonly node: SimNode;
+  readonly ramPath: string;
+  readonly bootOp: number;
+  /** In which it began to serve. */
+  readonly view: number;
+}
+
 export class NewestGuest {
   private readonly world: World;
   private readonly log: OutputRule | null;
-  private newest: { readonly node: SimNode; readonly ramPath: string; readonly bootOp: number } | null = null;
+  private newest: Newest | null = null;
   /** The memories that an operator has ordered to end, or whose disks were changed from outside. */
   private readonly released = new Set<string>();
   /** The memories whose end has been journaled. */
@@ -31,7 +39,7 @@ export class NewestGuest {
   check(): void {
     const node = this.world.nodes.find((one) => one.seen.gateOpen && takesInput(one));
     if (node === undefined || this.newest?.ramPath === node.guest?.ramPath) return;
-    this.newest = { node, ramPath: memoryOf(node), bootOp: node.bootOp };
+    this.newest = { node, ramPath: memoryOf(node), bootOp: node.bootOp, view: node.engine!.core.status.view };
   }
 
   release(node: SimNode): void {
@@ -54,7 +62,7 @@ export class NewestGuest {
     this.log?.read();
     const continues = (other: SimNode): boolean =>
       other !== node &&
-      guestRuns(other) &&
+      (guestRuns(other) || isAdoptedAfter(other, newest.view)) &&
       bootOpOf(other) === newest.bootOp &&
       (this.log?.isIn(other) ?? true);
     assert(
@@ -64,6 +72,11 @@ export class NewestGuest {
       `harm needs proof: ${node.id} ends the newest guest, and no other continues the VM`,
     );
   }
+}
+
+/** Its guest took over in a later view, lost its daemon before it had served, and is still paused. */
+function isAdoptedAfter({ engine }: SimNode, view: number): boolean {
+  return engine?.vm.guest.state.phase === 'adopted' && (engine.vm.guest.mark?.view ?? 0) > view;
 }
 
 function takesInput({ engine }: SimNode): boolean {
