@@ -29,7 +29,15 @@ import { followRecord } from './devices.js';
 import { noSpace } from './host-faults.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
-import { backupPolicy, bootTimes, crashRecord, guard, scaled, watchfulGuard } from './settings.js';
+import {
+  backupPolicy,
+  bootTimes,
+  crashRecord,
+  guard,
+  scaled,
+  sessionWaitMs,
+  watchfulGuard,
+} from './settings.js';
 import type { SimNode, World } from './world.js';
 
 const nsPerMs = 1e6;
@@ -56,7 +64,7 @@ export function makeEngine(
     expectVm: (links) => sim.expectVm(id, links !== undefined),
   });
   // Drills make hosts slow, which no session may take for a failure.
-  const waitMs = node.storage === null ? 400 : 1500;
+  const waitMs = node.storage === null ? 400 : sessionWaitMs;
   const random = world.random.fork();
   const { membership } = node.seat;
   const production = world.options.productionTiming === true;

@@ -12,7 +12,7 @@ import type { Drill } from './drill.js';
 import * as engine from './engine.js';
 import { canStrike, mend, suffer } from './gray-faults.js';
 import type { GrayName } from './gray-faults.js';
-import { limits } from './settings.js';
+import { limits, sessionWaitMs } from './settings.js';
 import type { SimNode } from './world.js';
 
 const timeScale = 20;
@@ -87,7 +87,9 @@ async function shutDown(
   drill.judge.expectProtection(null);
   drill.judge.expectIncremental(null);
   const units = nodes.map((node) => new Unit(drill, node));
-  const limitMs = (2 * bounds.departureGraceMs + bounds.guestShutdownMs) / timeScale;
+  // The last sync of the disks waits for one hung backup after the other, and its deadline is not scaled.
+  const hung = drill.alive.filter(({ faults }) => faults.hypervisorHangs).length;
+  const limitMs = (2 * bounds.departureGraceMs + bounds.guestShutdownMs) / timeScale + hung * sessionWaitMs;
   const areOff = (): boolean => (meanwhile(), units.map((unit) => unit.step()).every(Boolean));
   assert(await drill.pass(limitMs, areOff), `a host does not shut down within ${limitMs} ms`);
 }

@@ -106,6 +106,9 @@ export const limits = {
   stallMs: 150,
 } as const;
 
+/** Each deadline of a session between members with disks. */
+export const sessionWaitMs = 1500;
+
 export const guard = {
   ...{ correctedMax: 3, correctedWindowMs: 400, graceMs: 50, forgetMs: 300 },
   ...{
