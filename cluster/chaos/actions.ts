@@ -3,6 +3,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { writeConfig } from '../../src/api/directory/cluster.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
 import type { DiskCheckResult } from '../../src/api/admin/status.js';
 import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
@@ -41,7 +42,20 @@ async function inspect({ cluster, someMember }: Step): Promise<void> {
     await cluster.falcon(name);
 }
 
-async function transferLeader({ cluster, random, someBackup }: Step): Promise<void> {
+/** All hosts share one disk, whose fsyncs can be slow without an injected fault. Such a host is refused as a successor. */
+async function mendSlowLogs({ cluster }: Step): Promise<void> {
+  const lines = (await cluster.falcon('events', ['--json'])).split('\n').filter((line) => line !== '');
+  const events = lines.map((line) => JSON.parse(line) as EventRecord);
+  for (const node of cluster.present) {
+    const own = events.filter((event) => event.node === node);
+    const last = own.findLast(({ source, decision }) => source === 'log disk' || decision === 'mend');
+    if (last?.source === 'log disk') await report(cluster, node, 'mended');
+  }
+}
+
+async function transferLeader(step: Step): Promise<void> {
+  const { cluster, random, someBackup } = step;
+  await mendSlowLogs(step);
   await cluster.falcon('transfer-leader', random.chance(0.7) ? ['--to', someBackup] : []);
 }
 
@@ -134,6 +148,7 @@ async function operateInSilence(step: Step): Promise<void> {
       random.pick(cluster.guests.filter((node) => node !== primary.node)),
     ]);
     await backup(step);
+    await mendSlowLogs(step);
     await cluster.falcon('transfer-leader');
     await cluster.settled();
   });
