@@ -295,7 +295,8 @@ TEST(cancelled_at_any_moment_nobody_touches_the_memory) {
     CHECK(digester->running());
     const falcon::Nanoseconds until =
         falcon::MonotonicNow() + static_cast<falcon::Nanoseconds>(random.Below(3000000));
-    while (falcon::MonotonicNow() < until && digester->progress() < kPages) sched_yield();
+    // On a busy machine a yield lasts longer than the whole job.
+    while (falcon::MonotonicNow() < until && digester->progress() < kPages) continue;
     if (round % 2 == 0) {
       digester->Cancel();
     } else {
