@@ -210,11 +210,15 @@ t.test('a VM with a disk', skip, async (t) => {
     t.ok(found, `the VM waits for ${last.node}`);
     t.match(await cluster.launch(last.node), { status: 0 });
     t.equal((await cluster.primary(last.view, fillMs)).node, last.node, 'whose disk it boots from');
+    // The guest is reachable while it boots, and Redis answers LOADING until it has read its data.
+    t.ok(await cluster.becomes(last.node, ({ guest }) => guest.state === 'ready', fillMs));
     const reader = await begin(t, 52);
     // Every sixteenth number is none that was written.
     const keys = Array.from({ length: keysRead }, (_unused, i) => Math.floor((i * acked) / keysRead) | 1);
     for (const key of [...keys, (acked - 1) | 1]) await reader.say(`read:${key}`, answerMs);
-    t.match(await reader.say('tally', answerMs), { wrong: 0, lost: 0, readBack: keysRead + 1, alive: true });
+    const tally = await reader.say('tally', answerMs);
+    t.same(tally.trouble, []);
+    t.match(tally, { wrong: 0, lost: 0, readBack: keysRead + 1, alive: true });
   });
   await cluster.down();
   release();
