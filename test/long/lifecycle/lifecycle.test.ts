@@ -24,6 +24,8 @@ const sshOptions = [
   'UserKnownHostsFile=/dev/null',
   'IdentityFile=none',
   'IdentityAgent=none',
+  // A guest is reachable while it boots, before sshd listens.
+  'ConnectionAttempts=60',
 ];
 t.setTimeout(400_000);
 
