@@ -32,6 +32,8 @@ const holds = ({ primary, backup }: Moment): boolean => backup.seen.stamp === pr
 const activates = ({ target, backup }: Moment): boolean =>
   target === 'idle' && isRepaired(backup) && guestIsBusy(backup);
 
+const needsPrediction = 'further checkpoints follow';
+
 const moments: Record<string, (moment: Moment) => boolean> = {
   ordered: ({ source, target }) => source === 'ordered' && target === 'idle',
   'the backup pauses': ({ target }) => target === 'asked',
@@ -41,7 +43,7 @@ const moments: Record<string, (moment: Moment) => boolean> = {
   'the checkpoint is on its way': (moment) => moment.source === 'closing' && !holds(moment),
   'the backup holds the checkpoint': (moment) =>
     moment.source === 'closing' && moment.target === 'receiving' && holds(moment),
-  'further checkpoints follow': (moment) => moment.source === 'streaming' && holds(moment),
+  [needsPrediction]: (moment) => moment.source === 'streaming' && holds(moment),
   'the backup writes its disk': ({ target }) => target === 'settling',
   'the backup loads its devices': (moment) => activates(moment) && moment.backup.guest!.hasCommands,
   'the backup replays': (moment) =>
@@ -57,9 +59,11 @@ function repairStep(name: string, isReached: (moment: Moment) => boolean): Strea
       const { drawnShare } = ledger;
       ledger.drawnShare = Math.max(drawnShare, 0.3);
       ledger.resume();
-      // An earlier episode may have left the connections untranslated, and no difference is predicted for those.
-      await drill.until('clients are not served', () => ledger.idle);
-      ledger.reconnect();
+      if (name === needsPrediction) {
+        // An earlier episode may have left the connections untranslated, and nothing is predicted for those.
+        await drill.until('clients are not served', () => ledger.idle);
+        ledger.reconnect();
+      }
       const found = await watchFor(drill, name, () => {
         const primary = judge.server;
         const hasRepaired = drill.checkers.passive.repairs > 0;
