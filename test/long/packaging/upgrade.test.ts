@@ -79,7 +79,7 @@ void t.test(
     t.equal(primary.usage?.disks.length, 2, 'the guest has both disks');
     await machines.kill(primary.node);
     await expectServed(t, client);
-    // The data is in the guest's memory, and the client never reconnects, so this is still the first boot.
+    // The client never reconnects, so this is still the first boot.
     await expectNothingLost(t, client);
   },
 );
