@@ -43,7 +43,8 @@ function stepTowardRejoin(backup: Returning, coversAll: boolean, need: Need, { n
 function stepOfPassive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
   const { fed, current } = facts.progress.stream;
   if (!hasMember(fed, peer)) return 'abort';
-  if (!candidatesOf(facts).includes(peer) || (isSlow(lagOf(peer, facts)) && !need.urgent)) return 'defer';
+  const mayDelayOutput = isSlow(lagOf(peer, facts)) || !facts.plan.healthy.includes(peer);
+  if (!candidatesOf(facts).includes(peer) || (mayDelayOutput && !need.urgent)) return 'defer';
   return stepTowardRejoin(backup, hasMember(current, peer), need, facts);
 }
 
