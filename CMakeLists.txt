@@ -153,6 +153,8 @@ if(TARGET falcon_addon)
   compile_by_folder(falcon_test_addon)
   target_link_libraries(falcon_test_addon PRIVATE falcon_simulated)
   target_include_directories(falcon_test_addon PRIVATE test)
+  # A simulated volume can be full (test/sim/native/failing_writes.h).
+  target_link_options(falcon_test_addon PRIVATE LINKER:--wrap=pwrite)
 endif()
 
 # One test program per file; each prints TAP.

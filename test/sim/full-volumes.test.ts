@@ -7,9 +7,12 @@ import type { Test } from 'tap';
 import { Drill } from './drill.js';
 import { scriptedPlan } from './drill-run.js';
 import { verdictOf } from './engine.js';
+import { requestFrame } from './run.js';
+import { stream } from './settings.js';
+import type { SimNode } from './world.js';
 
-async function protectedVm(t: Test): Promise<Drill> {
-  const drill = new Drill(scriptedPlan(1, [], { backups: 'passive', lan: 'learn' }).world);
+async function protectedVm(t: Test, members = 3): Promise<Drill> {
+  const drill = new Drill(scriptedPlan(1, [], { backups: 'passive', lan: 'learn', members }).world);
   t.teardown(() => drill.world.close());
   drill.ledger.quiet = true;
   await drill.until('the VM does not boot', () => drill.tolerated > 0);
@@ -84,3 +87,48 @@ for (const [file, suffix] of [
     },
   );
 }
+
+const stuckMs = stream.streamStuckNs / 1e6;
+
+/** Kills hosts until output needs every backup that is left, and returns them. */
+async function loseSpareBackups(drill: Drill): Promise<SimNode[]> {
+  const dead = drill.backups.slice(0, drill.backups.length / 2);
+  for (const node of dead) drill.killSilently(node);
+  await drill.served();
+  drill.ledger.quiet = true;
+  await drill.pass(stuckMs / 4);
+  return dead;
+}
+
+void t.test('output stops waiting for a backup that cannot write, once another has joined', async (t) => {
+  const drill = await protectedVm(t);
+  const primary = await drill.primary();
+  const returning = (await loseSpareBackups(drill))[0]!;
+  const failed = drill.backups[0]!;
+  drill.world.setFaults(failed, { planeWritesFail: true });
+  const answered = drill.ledger.probe();
+  t.notOk(await drill.pass(stuckMs / 10, answered), 'output waits for the only backup');
+  drill.start(returning);
+  t.ok(await drill.pass(stuckMs / 2, answered), 'and leaves before the checkpoint stream gives up on it');
+  t.same(primary.engine!.vm.roster.inSync.current?.members.toSorted(), [primary.id, returning.id].toSorted());
+  drill.world.setFaults(failed, { planeWritesFail: false });
+  await drill.recover();
+});
+
+void t.test('a backup that receives checkpoints and stores none is given up in time', async (t) => {
+  // The other backup keeps the checkpoints coming, and is not enough to call this one slow.
+  const drill = await protectedVm(t, 5);
+  const primary = await drill.primary();
+  await loseSpareBackups(drill);
+  const failed = drill.backups[0]!;
+  drill.world.setFaults(failed, { planeWritesFail: true });
+  const answered = drill.ledger.probe();
+  let served = false;
+  for (let tenth = 1; tenth <= 12 && !served; tenth++) {
+    drill.world.sim.inject(primary.id, requestFrame(tenth, 100));
+    served = await drill.pass(stuckMs / 10, answered);
+  }
+  t.ok(served);
+  drill.world.setFaults(failed, { planeWritesFail: false });
+  await drill.recover();
+});

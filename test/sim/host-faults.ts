@@ -27,6 +27,7 @@ export const noFaults: HostFaults = {
   nicDisabled: false,
   checkpointsHang: false,
   deviceRemoved: false,
+  planeWritesFail: false,
   loadsFail: false,
   adoptionFails: false,
   agentIsGone: false,

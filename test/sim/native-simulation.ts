@@ -59,6 +59,8 @@ export interface NativeFaults {
   readonly checkpointsHang: boolean;
   /** The guest's checkpoints lack a device that every new hypervisor has. */
   readonly deviceRemoved: boolean;
+  /** The disks have no room for what the data plane writes, and no probe notices. */
+  readonly planeWritesFail: boolean;
   /** The log can start no further segment. */
   readonly logFull: boolean;
   readonly logFails: boolean;

@@ -49,7 +49,8 @@ void StreamFeed::Leave() {
   since_ = 0;
   offer_.reset();
   backlog_.clear();
-  backlog_bytes_ = posting_ = posted_records_ = 0;
+  posted_ends_.clear();
+  backlog_bytes_ = posted_records_ = 0;
 }
 
 void StreamFeed::Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
@@ -79,17 +80,24 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
   return Ok();
 }
 
+// A backup whose disks fail still receives later epochs. That brings the oldest one no nearer.
+bool StreamFeed::IsProgress(const StreamAck& ack) const {
+  if (ack.since != seen_.since || ack.epoch != seen_.epoch || ack.syncs != seen_.syncs) return true;
+  return posted_ends_.empty() || seen_.consumed < posted_ends_.front();
+}
+
 void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
+  if (IsProgress(ack)) moved_at_ = now;
   seen_ = ack;
   if (ack.paces() && std::exchange(disk_wait_, ack.disk_wait) != ack.disk_wait)
     disks_ready_at_ = now + static_cast<Nanoseconds>(std::min(ack.disk_wait, kDiskWaitMost));
   takes_ranges_ = takes_ranges_.value_or(false) || ack.takes_ranges == ack.mark;
-  moved_at_ = now;
   ring_.SetConsumed(ack.consumed);
-  for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {
+  while (!posted_ends_.empty() && backlog_.front()->number <= ack.epoch) {
     Epoch& epoch = *backlog_.front();
     if (epoch.holders == 0) limit_->Acknowledged(epoch.load, now);
-    if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
+    if (++epoch.holders == parts_.replication->quorum() - 1 && epoch.quorum_at == 0)
+      epoch.quorum_at = now;
     if (repairs_) {
       parts_.port->commit()->RepairCovers(to_.peer, epoch.covered, epoch.op);
     } else {
@@ -105,13 +113,14 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
     if (!leaving_.empty() && leaving_.front().epoch.get() == &epoch)
       parts_.fabric->RequestCompletion(to_.peer);
     backlog_.pop_front();
+    posted_ends_.pop_front();
   }
 }
 
 int StreamFeed::Post(Nanoseconds now) {
   int records = 0;
   for (; records < kRecordsPerRound && blocked() && window_.Room(now) > 0; ++records) {
-    const std::shared_ptr<Epoch>& epoch = backlog_[posting_];
+    const std::shared_ptr<Epoch>& epoch = posting();
     const auto record = epoch->records->record(posted_records_);
     const Status status = ring_.PostTagged(*parts_.fabric, to_.peer, record,
                                            epoch->records->checksum(posted_records_));
@@ -122,7 +131,7 @@ int StreamFeed::Post(Nanoseconds now) {
     window_.Posted(record.size());
     if (++posted_records_ < epoch->records->count()) continue;
     if (!std::exchange(epoch->sent, true)) limit_->Sent(epoch->load, now);
-    ++posting_;
+    posted_ends_.push_back(ring_.position());
     posted_records_ = 0;
   }
   if (records > 0) parts_.fabric->Ring(to_.peer);
@@ -134,6 +143,11 @@ void StreamFeed::ReleaseSources() {
   if (!to_.IsUp(*parts_.replication)) return leaving_.clear();
   const uint64_t completed = parts_.fabric->Completed(to_.peer);
   while (!leaving_.empty() && leaving_.front().ticket <= completed) leaving_.pop_front();
+}
+
+bool StreamFeed::Holds(uint64_t epoch) const {
+  if (!joined() || seen_.since != since_) return false;
+  return epoch <= seen_.epoch || (!repairs_ && epoch < first_);
 }
 
 Nanoseconds StreamFeed::Lag(Nanoseconds now) const {

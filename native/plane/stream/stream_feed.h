@@ -72,7 +72,7 @@ class StreamFeed {
   [[nodiscard]] size_t backlog_epochs() const { return backlog_.size(); }
   [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
   // Its link, or the backup itself, has not taken all epochs yet.
-  [[nodiscard]] bool sending() const { return posting_ < backlog_.size(); }
+  [[nodiscard]] bool sending() const { return posted_ends_.size() < backlog_.size(); }
   // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
   // once.
   [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
@@ -81,9 +81,12 @@ class StreamFeed {
   [[nodiscard]] Nanoseconds disks_ready_at() const { return disks_ready_at_; }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const {
-    return sending() &&
-           ring_.Space() >= backlog_[posting_]->records->record(posted_records_).size();
+    return sending() && ring_.Space() >= posting()->records->record(posted_records_).size();
   }
+  // It has acknowledged this epoch, or has loaded a resync that was taken after it.
+  [[nodiscard]] bool Holds(uint64_t epoch) const;
+  // The first epoch that it has not acknowledged; null: there is none.
+  [[nodiscard]] Epoch* oldest() const { return backlog_.empty() ? nullptr : backlog_[0].get(); }
   // For how long it has lacked an epoch that f others hold, beyond an allowance for its size.
   [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
 
@@ -93,6 +96,10 @@ class StreamFeed {
     uint64_t ticket;
   };
 
+  [[nodiscard]] const std::shared_ptr<Epoch>& posting() const {
+    return backlog_[posted_ends_.size()];
+  }
+  [[nodiscard]] bool IsProgress(const StreamAck& ack) const;
   void Acknowledge(const StreamAck& ack, Nanoseconds now);
   int Post(Nanoseconds now);
   void ReleaseSources();
@@ -110,8 +117,9 @@ class StreamFeed {
   RecordRingWriter ring_;
   std::deque<std::shared_ptr<Epoch>> backlog_;  // not acknowledged
   size_t backlog_bytes_ = 0;
-  size_t posting_ = 0, posted_records_ = 0;  // which of them is being posted, and how far
-  std::deque<Leaving> leaving_;              // the fabric may still read these
+  std::deque<uint64_t> posted_ends_;  // in the ring, of those that are posted whole
+  size_t posted_records_ = 0;         // of the next one
+  std::deque<Leaving> leaving_;       // the fabric may still read these
   StreamAck seen_;
   std::optional<bool> takes_ranges_;
   Nanoseconds moved_at_ = 0;

@@ -346,9 +346,21 @@ int StreamSender::Poll(Nanoseconds now) {
   for (StreamFeed& feed : feeds_) {
     if (const Status status = feed.Poll(now, &done); !status.ok()) Drop(feed.peer(), status);
   }
+  NoteQuorums(now);
   const uint32_t before = std::exchange(late_, Late(now));
   if ((late_ & ~before) != 0) parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
   return done;
+}
+
+// A backup that has joined after an epoch never acknowledges it.
+void StreamSender::NoteQuorums(Nanoseconds now) {
+  for (const StreamFeed& feed : feeds_) {
+    Epoch* oldest = feed.oldest();
+    if (oldest == nullptr || oldest->quorum_at != 0) continue;
+    const auto holds = [oldest](const StreamFeed& other) { return other.Holds(oldest->number); };
+    const auto holders = std::ranges::count_if(feeds_, holds);
+    if (std::cmp_greater_equal(holders, parts_.replication->quorum() - 1)) oldest->quorum_at = now;
+  }
 }
 
 uint32_t StreamSender::Fed(bool with_repairs) const {

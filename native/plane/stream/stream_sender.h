@@ -94,6 +94,7 @@ class StreamSender {
   [[nodiscard]] uint32_t Fed(bool with_repairs) const;
   // As bits: the backups that lag a quorum by more than `stream_late`.
   [[nodiscard]] uint32_t Late(Nanoseconds now) const;
+  void NoteQuorums(Nanoseconds now);
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
   [[nodiscard]] bool HoldsOutput() const;
   void NoteOutput(Nanoseconds now);

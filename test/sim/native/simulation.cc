@@ -1,8 +1,11 @@
 #include "sim/native/simulation.h"
 
+#include <optional>
+
 #include "addon/commands.h"
 #include "addon/convert.h"
 #include "os/check.h"
+#include "sim/native/failing_writes.h"
 
 namespace falcon::addon {
 namespace {
@@ -175,7 +178,10 @@ Napi::Value Simulation::Poll(const Napi::CallbackInfo& info) {
   Node& node = At(info);
   if (node.plane == nullptr) return Napi::Number::New(info.Env(), 0);
   node.clock.now = static_cast<Nanoseconds>(info[1].ToNumber().DoubleValue());
+  std::optional<sim::FailingWrites> failing;
+  if (node.plane_writes_fail) failing.emplace();
   node.plane->PollOnce(node.clock.now);
+  failing.reset();
   RouteProbes(&node);
   const size_t stamps = history_.taken.size();
   if (node.rings != nullptr && !node.hypervisor_hangs) node.guest.Poll(node.clock.now);

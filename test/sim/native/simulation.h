@@ -63,6 +63,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     std::unique_ptr<DataPlane> plane;  // null: the process is dead
     uint64_t taken_frames = 0;
     bool hypervisor_hangs = false;
+    bool plane_writes_fail = false;
     bool receives = true;  // from the VM's LAN
 
     // False: the frame is lost.

@@ -10,6 +10,7 @@ Napi::Value Simulation::SetFaults(const Napi::CallbackInfo& info) {
   Node& node = At(info);
   const auto faults = info[1].As<Napi::Object>();
   node.hypervisor_hangs = Flag(faults, "hypervisorHangs");
+  node.plane_writes_fail = Flag(faults, "planeWritesFail");
   node.receives = !Flag(faults, "lanDropsInput");
   node.wire.transmits = !Flag(faults, "lanDropsOutput");
   node.guest.service().DisableNic(Flag(faults, "nicDisabled"));
