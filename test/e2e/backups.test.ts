@@ -60,10 +60,11 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
     ]);
     return createHash('md5').update(readFileSync(raw)).digest('hex');
   };
-  const expectIncrement = async (what: string, ...options: string[]): Promise<void> => {
+  const expectIncrement = async (what: string, { node = '', limitMiB = dataMiB / 2 } = {}): Promise<void> => {
     await withProtection(cluster);
+    const options = node === '' ? [] : ['--node', node];
     const { file, kind, readMiB, line } = await makePoint(directory, '--repository', repository, ...options);
-    t.ok(kind === 'incremental' && readMiB < dataMiB / 2, `${what}: ${line}`);
+    t.ok(kind === 'incremental' && readMiB < limitMiB, `${what}: ${line}`);
     t.equal(pointSum(file), await guestSum(), 'and holds what the guest has');
   };
   const answers = (): Promise<boolean> =>
@@ -81,15 +82,17 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
 
   await write(3, 2);
   await site.guest(`dd if=/dev/zero of=/dev/vdb bs=1M seek=9 count=1 conv=fsync 2>/dev/null`);
-  await expectIncrement('from the primary', '--node', (await cluster.primary()).node);
+  await expectIncrement('from the primary', { node: (await cluster.primary()).node });
   t.match(await falcon('snapshot', directory, 'early', '--repository', repository), { status: 0 });
   const earlySum = await guestSum();
   await write(4, 2);
   // The restart and the schedule below have a boot and a failover too.
   if (allRounds) {
+    const crashed = await withProtection(cluster);
     await site.failOver();
     await write(10, 1);
-    await expectIncrement('after a failover');
+    // The host that crashed also reads the regions of its write intents, which include those of the boot.
+    await expectIncrement('after a failover', { node: (await cluster.primary(crashed.view)).node });
     await write(11, 1);
     t.match(await falcon('reset', directory), { status: 0 });
     await answers();
@@ -111,7 +114,9 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
   await answers();
   t.equal(await guestSum(), earlySum, 'a revert starts the VM with the disks of the snapshot');
   await write(13, 1);
-  await expectIncrement('after a revert, which restarts all replicas');
+  // An increment reads what the revert has undone, and the rounds above have written 2 MiB more.
+  const limitMiB = dataMiB / 2 + (allRounds ? 2 : 0);
+  await expectIncrement('after a revert, which restarts all replicas', { limitMiB });
   t.equal(pointSum(first.file), firstSum, 'the first point is as it was');
 
   // long/disks/second-site promotes a standby, and fails back.
