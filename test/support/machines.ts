@@ -230,6 +230,13 @@ export class Machines {
     return this.run(['ssh', '-F', join(this.folder, 'ssh_config'), ...options, `root@${name}`, command]);
   }
 
+  /** The output of a command that must succeed on a machine. */
+  output(name: string, command: string): string {
+    const { status, out, err } = this.ssh(name, command);
+    if (status !== 0) throw new Error(`${name}: ${command}: ${status}: ${out}${err}`);
+    return out;
+  }
+
   /** `falcon` on the operator's machine, as it was built here. */
   falcon(...words: string[]): Ran {
     return this.run([process.execPath, join(repositoryRoot, 'dist/src/cli/main.js'), ...words]);

@@ -39,11 +39,6 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
   const scratch = temporaryDirectory(t);
   const dir = join(scratch, 'vm');
   const falcon = (verb: string, ...more: string[]) => machines.falcon(verb, dir, ...more);
-  const on = (name: string, command: string): string => {
-    const { status, out, err } = machines.ssh(name, command);
-    if (status !== 0) throw new Error(`${name}: ${command}: ${status}: ${out}${err}`);
-    return out;
-  };
   const old = (...words: string[]) =>
     machines.run([process.execPath, join(released, 'dist/src/cli/main.js'), ...words]);
   const where = ['--host', 'root@h1', '--host', 'root@h2', '--witness', 'root@h3', '--bridge', 'br0'];
@@ -78,14 +73,14 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
     });
   };
   const changeAddresses = (verb: 'add' | 'delete', network: string): void =>
-    names.forEach((name, i) => on(name, `ip address ${verb} ${network}.${i + 1}/24 dev br0`));
+    names.forEach((name, i) => machines.output(name, `ip address ${verb} ${network}.${i + 1}/24 dev br0`));
 
   await step('an upgrade, host by host', (t) => {
     for (const name of names) {
       copyFileSync(deb, join(machines.root(name), 'root/falcon.deb'));
-      on(name, 'dpkg --force-unsafe-io --install /root/falcon.deb');
+      machines.output(name, 'dpkg --force-unsafe-io --install /root/falcon.deb');
     }
-    on('h1', 'systemctl restart "falcond@*"');
+    machines.output('h1', 'systemctl restart "falcond@*"');
     t.match(falcon('restart', '--outdated'), { status: 0 });
     const rows = JSON.parse(falcon('status', '--json').out) as ReplicaStatus[];
     t.same(
@@ -99,7 +94,8 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
     writeFileSync(play, codeBlock('docs/operating/maintenance.md', 'With Ansible', 'yaml'));
     writeFileSync(inventory, `[falcon]\n${names.join('\n')}\n`);
     const ssh = machines.environment['FALCON_SSH']!.replace('ssh ', '');
-    const boots = (): string[] => names.map((name) => on(name, 'cat /proc/sys/kernel/random/boot_id'));
+    const boots = (): string[] =>
+      names.map((name) => machines.output(name, 'cat /proc/sys/kernel/random/boot_id'));
     const before = boots();
     // The machines reach no mirror.
     const words = ['ansible-playbook', '-i', inventory, '-u', 'root', '--skip-tags', 'updates', play];
@@ -128,7 +124,7 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
   });
 
   await step('down stops nothing on a host without keys', (t) => {
-    on('h3', 'mv /root/.ssh/id_ed25519 /root/key');
+    machines.output('h3', 'mv /root/.ssh/id_ed25519 /root/key');
     t.match(machines.ssh('h3', 'falcon down /var/lib/falcon/falcon-*'), {
       status: 4,
       err: /nothing was stopped.*Permission denied/,
@@ -141,7 +137,7 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
     const now = readFileSync(join(dir, 'secret'), 'utf8');
     t.not(now, before);
     t.same(
-      names.map((name) => on(name, 'cat /var/lib/falcon/*/secret')),
+      names.map((name) => machines.output(name, 'cat /var/lib/falcon/*/secret')),
       Array(3).fill(now),
     );
   });

@@ -30,18 +30,13 @@ void t.test(
       libvirt: true,
     });
     t.teardown(() => machines.stop());
-    const on = (name: string, command: string): string => {
-      const { status, out, err } = machines.ssh(name, command);
-      if (status !== 0) throw new Error(`${name}: ${command}: ${status}: ${out}${err}`);
-      return out;
-    };
     const guest = build('cluster/guest/build', '--disk');
     const { append } = JSON.parse(readFileSync(join(guest, 'manifest.json'), 'utf8')) as { append: string };
-    for (const name of machines.names) on(name, libvirtSetUp);
+    for (const name of machines.names) machines.output(name, libvirtSetUp);
     for (const file of ['vmlinux', 'initrd'])
       copyFileSync(join(guest, file), join(machines.root('h1'), images, file));
     const boot = `kernel=${images}/vmlinux,initrd=${images}/initrd,kernel_args="${append} falcon.ip=${address}/24"`;
-    on(
+    machines.output(
       'h1',
       `qemu-img create -q -f qcow2 ${images}/shop.qcow2 128M && virt-install --name shop --osinfo debian11 --virt-type qemu --import ` +
         `--memory 256 --disk ${images}/shop.qcow2 --network bridge=br0 --graphics none --noautoconsole --autostart --boot ${quoted(boot)}`,
@@ -61,10 +56,10 @@ void t.test(
     await expectServed(t, client);
 
     const protect = `falcon protect shop --host root@h2 --host root@h1 --host root@h3 --address ${address}/24`;
-    t.match(on('h1', `${protect} --check`), /can be protected while it runs/);
-    t.match(on('h1', protect), /^PROTECTED/m);
+    t.match(machines.output('h1', `${protect} --check`), /can be protected while it runs/);
+    t.match(machines.output('h1', protect), /^PROTECTED/m);
     await expectServed(t, client);
-    t.match(on('h1', 'virsh list --all --title'), /shop +shut off +Protected by Falcon/);
+    t.match(machines.output('h1', 'virsh list --all --title'), /shop +shut off +Protected by Falcon/);
 
     await machines.kill('h1');
     await expectServed(t, client);
@@ -77,14 +72,17 @@ void t.test(
     const isProtected = (): boolean => machines.ssh('h3', 'falcon health shop').status === 0;
     t.ok(await waitUntil(isProtected, { timeoutMs: 180_000, everyMs: 1000 }));
 
-    t.match(on('h3', 'falcon unprotect shop'), /shop runs under libvirt/);
+    t.match(machines.output('h3', 'falcon unprotect shop'), /shop runs under libvirt/);
     await expectServed(t, client);
     await expectNothingLost(t, client);
     t.match(machines.ssh('h1', 'virsh start shop'), { status: 1 }, 'the first host still refuses');
     t.not(machines.ssh('h1', 'falcon up shop').status, 0, 'and so does the directory that is left there');
-    on('h1', 'falcon destroy shop --yes');
-    t.match(on('h3', 'virsh list'), /shop +running/);
+    machines.output('h1', 'falcon destroy shop --yes');
+    t.match(machines.output('h3', 'virsh list'), /shop +running/);
     for (const name of machines.names)
-      t.notMatch(on(name, 'falcon list; ps -C falcond,node -o cmd= || true'), /shop|daemon.main/);
+      t.notMatch(
+        machines.output(name, 'falcon list; ps -C falcond,node -o cmd= || true'),
+        /shop|daemon.main/,
+      );
   },
 );

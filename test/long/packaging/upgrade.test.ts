@@ -32,12 +32,8 @@ void t.test(
       deb: build(released, 'cluster/package/build', '--for-tests'),
     });
     t.teardown(() => machines.stop());
-    const on = (name: string, command: string): string => {
-      const { status, out, err } = machines.ssh(name, command);
-      if (status !== 0) throw new Error(`${name}: ${command}: ${status}: ${out}${err}`);
-      return out;
-    };
-    const falcon = (verb: string, options = ''): string => on('h1', `falcon ${verb} /root/shop ${options}`);
+    const falcon = (verb: string, options = ''): string =>
+      machines.output('h1', `falcon ${verb} /root/shop ${options}`);
     const replicas = (): ReplicaStatus[] => JSON.parse(falcon('status', '--json')) as ReplicaStatus[];
 
     const hosts = '--host root@h1 --host root@h2 --witness root@h3 --bridge br0';
@@ -62,7 +58,7 @@ void t.test(
 
     for (const name of names) {
       copyFileSync(deb, join(machines.root(name), 'root/falcon.deb'));
-      on(name, 'dpkg --force-unsafe-io --install /root/falcon.deb');
+      machines.output(name, 'dpkg --force-unsafe-io --install /root/falcon.deb');
       falcon('restart', `--node ${name}`);
       await expectProtected();
     }
