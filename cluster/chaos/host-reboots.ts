@@ -30,7 +30,14 @@ export async function failStarts({ cluster, run }: Testbed, node: string, times:
   if (times === 0) return;
   const member = cluster.place.config.nodes.find(({ name }) => name === node);
   assert(member !== undefined, `${node} is a member`);
-  const listen = `net.createServer((one) => one.destroy()).listen(${member.port}, () => console.log('bound'))`;
+  // A daemon that was just killed keeps the port until the kernel has freed its memory.
+  const listen = `
+    const server = net.createServer((one) => one.destroy());
+    server.on('error', (error) => {
+      if (error.code !== 'EADDRINUSE') throw error;
+      setTimeout(() => server.listen(${member.port}), 20);
+    });
+    server.listen(${member.port}, () => console.log('bound'));`;
   const other = new Session(['ip', 'netns', 'exec', cluster.netnsOf(node), process.execPath, '-e', listen]);
   try {
     await other.inTime(other.response());
