@@ -113,15 +113,21 @@ function lockNode(given: Cluster, node: NodeConfig): Lock {
   return lock;
 }
 
-/** Opens the sockets, starts the data plane and joins the peers. After an error all of them are closed. */
+/**
+ * Opens the sockets, starts the data plane and joins the peers. After an error all of them are closed.
+ * Admin requests wait until the end, because `falcon up` takes an answer as proof that the daemon has started.
+ */
 async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers> {
   const { paths, config } = parts.stored;
   const { engine, warn } = parts;
   const { replica } = parts.log;
   const servers: Servers = {};
+  let markOnline = (): void => undefined;
+  const ready = new Promise<void>((resolve) => (markOnline = resolve));
   try {
     servers.admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, parts.recorder), {
       warn,
+      ready,
     });
     if (config.vm.kind === 'qemu')
       servers.consoles = await startConsoleServer(
@@ -131,6 +137,7 @@ async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers>
       );
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
     parts.bootstrap = await joinPeers(parts);
+    markOnline();
     return servers;
   } catch (error) {
     await parts.bootstrap?.close();

@@ -41,6 +41,11 @@ t.test('durability memory: a clean stop and a failed start are no loss, a crash 
   t.teardown(() => port.close());
   await once(port, 'listening');
   t.match(await cluster.up(), { status: 1, err: /START_FAILED.*h2: .*EADDRINUSE/ });
+  // The daemon waits for this lease to expire before it binds the port.
+  const remembered = join(nodePaths(cluster.directory, 'h2').directory, 'remembered.json');
+  const known = JSON.parse(readFileSync(remembered, 'utf8')) as object;
+  writeFileSync(remembered, JSON.stringify({ ...known, boundMs: 1500 }));
+  t.match(await cluster.launch('h2'), { status: 1, err: /EADDRINUSE/ }, 'also if the start fails late');
   port.close();
   await once(port, 'close');
   t.match(await cluster.up(), { status: 0 }, 'and the next one serves');

@@ -33,6 +33,8 @@ export interface AdminServerOptions {
   readonly slowMs?: number;
   /** How long a connection may have no request under way. */
   readonly idleMs?: number;
+  /** No request is read before this resolves. */
+  readonly ready?: Promise<void>;
   /** Gets the server's own failures. A handler's error goes to its client. */
   readonly warn?: Warn;
 }
@@ -51,7 +53,11 @@ export async function startAdminServer(
   const { slowMs = bounds.adminSlowMs, idleMs = bounds.adminIdleMs, warn = (): void => undefined } = options;
   const job = new SideJob('admin requests', warn, bounds.operatorJobTime);
   const server = createServer((socket) =>
-    job.run(() => accept(new Connection(socket, handlers, job, slowMs), connections, idleMs)),
+    job.run(() => {
+      const connection = new Connection(socket, handlers, job, slowMs);
+      if (admit(connection, connections))
+        void Promise.resolve(options.ready).then(() => connection.start(idleMs));
+    }),
   );
   await listen(server, path);
   server.on('error', (error) => job.fail(error));
@@ -106,14 +112,14 @@ function removeIfThere(path: string): void {
   }
 }
 
-function accept(connection: Connection, connections: Set<Connection>, idleMs: number): void {
+function admit(connection: Connection, connections: Set<Connection>): boolean {
   if (connections.size >= bounds.adminConnectionsMax) {
     connection.refuse(new FalconError('ADMIN_BUSY', `${bounds.adminConnectionsMax} connections are open`));
-    return;
+    return false;
   }
   connections.add(connection);
   connection.socket.once('close', () => connections.delete(connection));
-  connection.start(idleMs);
+  return true;
 }
 
 /** One client: requests are answered one after the other, and reading stops while one is being answered. */
