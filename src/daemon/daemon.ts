@@ -19,6 +19,7 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import type { SideJob } from '../lib/side-job.js';
 import { monotonicMs, sleep } from '../lib/time.js';
+import { withResolvers } from '../lib/with-resolvers.js';
 import type { EndReason } from '../guest/disruptions.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin/admin-handlers.js';
@@ -52,8 +53,7 @@ interface Timers {
 }
 
 export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
-  let end: (error: FalconError | null) => void = () => undefined;
-  const ended = new Promise<FalconError | null>((resolve) => (end = resolve));
+  const { promise: ended, resolve: end } = withResolvers<FalconError | null>();
   let stopWanted = false;
   const shutDown = (): void => {
     stopWanted = true;
@@ -122,8 +122,7 @@ async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers>
   const { engine, warn } = parts;
   const { replica } = parts.log;
   const servers: Servers = {};
-  let markOnline = (): void => undefined;
-  const ready = new Promise<void>((resolve) => (markOnline = resolve));
+  const { promise: ready, resolve: markOnline } = withResolvers();
   try {
     servers.admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, parts.recorder), {
       warn,

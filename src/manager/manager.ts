@@ -26,6 +26,7 @@ import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { limited, waitUntil } from '../lib/time.js';
+import { withResolvers } from '../lib/with-resolvers.js';
 import type { View } from '../wire/viewstamp.js';
 import { FleetLog, packEntry, packSnapshot } from './fleet-log.js';
 import type { LogEntry } from './fleet-log.js';
@@ -436,18 +437,6 @@ export class Manager {
       (['active', 'inactive', 'silent'] as const).find((one) => answers.includes(one)) ?? 'unknown';
     return { activity, detail: asked.map(({ name }, i) => `${name}: ${answers[i]}`).join(', ') };
   }
-}
-
-/** As Promise.withResolvers, which Node.js 20 does not have. */
-function withResolvers<T>(): {
-  readonly promise: Promise<T>;
-  readonly resolve: (value: T) => void;
-  readonly reject: (error: FalconError) => void;
-} {
-  let resolve!: (value: T) => void;
-  let reject!: (error: FalconError) => void;
-  const promise = new Promise<T>((...settle) => ([resolve, reject] = settle));
-  return { promise, resolve, reject };
 }
 
 /** What another primary has begun may have been done, whatever has failed since. */
