@@ -18,8 +18,7 @@ function restrictKeys(machines: Machines) {
   const keyOptions = /^(restrict,.*) ssh-ed25519 /m.exec(manual)![1]!;
   const sshFile = (host: string, file: string) => join(machines.root(host), 'root/.ssh', file);
   for (const name of names) {
-    const { status, err } = machines.ssh(name, `set -e; rm /root/.ssh/id_ed25519\n${setUp}`);
-    if (status !== 0) throw new Error(`${name}: ${err}`);
+    machines.output(name, `set -e; rm /root/.ssh/id_ed25519\n${setUp}`);
     const line = `${keyOptions} ${readFileSync(sshFile(name, 'id_ed25519.pub'), 'utf8')}`;
     for (const host of names) appendFileSync(sshFile(host, 'authorized_keys'), line);
   }
