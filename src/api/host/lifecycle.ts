@@ -154,11 +154,14 @@ export function removeShared(cluster: string, say: Say): void {
   if (lstatSync(directory, { throwIfNoEntry: false }) === undefined) return;
   const why = whyNotPrivate(directory);
   if (why !== null) return say(`NOT_PRIVATE: it stays: ${why}`);
-  for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true, force: true });
   try {
+    for (const name of readdirSync(directory))
+      rmSync(join(directory, name), { recursive: true, force: true });
     rmdirSync(directory);
   } catch (error) {
-    if (errnoOf(error) !== 'EBUSY') throw error;
+    const isMountPoint = errnoOf(error) === 'EBUSY' && (error as NodeJS.ErrnoException).path === directory;
+    // Another command may be removing it too.
+    if (!isMountPoint && errnoOf(error) !== 'ENOENT') throw error;
   }
 }
 
