@@ -68,7 +68,8 @@ async function expectProgress(t: Test, rig: HardwareDomain, loops: string, when:
 async function protectUnderLoad(t: Test, rig: HardwareDomain, loops: string): Promise<string[]> {
   const original = await rig.inventory();
   await rig.shell(load);
-  t.notMatch(await rig.protect(), /^(dropped|changed)/m);
+  // libvirt gives every running domain a security label, which the guest does not see.
+  t.notMatch(await rig.protect(), /^(dropped|changed)(?!: <seclabel )/m);
   await expectProgress(t, rig, loops, 'after protect');
   await rig.failOver();
   await expectProgress(t, rig, loops, 'after a failover');
