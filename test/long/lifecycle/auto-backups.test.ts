@@ -10,16 +10,21 @@ import { expectNothingLost } from '../../support/serving.js';
 
 t.setTimeout(400_000);
 
+const isInSync = ({ standing }: { standing: string }): boolean => standing === 'in-sync';
+
 void t.test('backups become active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
   const cluster = await LiveCluster.init(t, '--fabric', 'tcp');
   t.match(await cluster.up(), { status: 0 });
-  t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
+  const first = await withPassive(cluster, 2);
+  t.match(first.backups, { setting: 'auto', mode: 'passive' });
   const lapses: unknown[] = [];
   const becomes = (passive: number): Promise<boolean> =>
     waitUntil(
       async () => {
-        const { backups, protection } = await cluster.primary();
-        if (protection?.tolerated !== 1) lapses.push({ at: Date.now(), protection, backups });
+        const { backups, protection, lease } = await cluster.primary();
+        // A full link queues 62 ms of traffic, so the default lease can expire before it has adapted.
+        const isProtected = lease.held ? protection?.tolerated === 1 : protection?.members.every(isInSync);
+        if (!isProtected) lapses.push({ at: Date.now(), protection, backups, lease });
         return backups?.passive.length === passive && backups.reason === 'cheaper';
       },
       { timeoutMs: 150_000, everyMs: 20 },
@@ -32,7 +37,6 @@ void t.test('backups become active, and passive again', { skip: whyNoNamespaces(
   const client = await cluster.client(72, 1);
   t.teardown(() => client.stop());
   await client.say('write', 40_000);
-  // Until then, failure detection adapts to the links.
   const tries = async (): Promise<boolean> => (await cluster.primary()).backups?.reason === 'trial';
   t.ok(await waitUntil(tries, { timeoutMs: 150_000, everyMs: 20 }), 'a trial begins');
   t.ok(await becomes(0), 'for responses that are equal');
@@ -40,6 +44,7 @@ void t.test('backups become active, and passive again', { skip: whyNoNamespaces(
   t.ok(await becomes(2), 'for responses that differ');
   await asked;
   t.same(lapses, [], 'the VM is protected throughout');
+  t.equal((await cluster.primary()).view, first.view, 'there was no election');
   await expectNothingLost(t, client);
 });
 
