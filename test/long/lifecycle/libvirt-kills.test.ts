@@ -5,8 +5,12 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
+import { formerNodes } from '../../../src/api/config/membership.js';
 import { loadConfig } from '../../../src/api/directory/cluster.js';
+import { guestIdentity } from '../../../src/api/host/guest-identity.js';
+import { daemonProcess } from '../../../src/api/host/lifecycle.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
+import { findQemu } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { answered, fetchAll } from '../../../src/operations/replicas.js';
@@ -39,6 +43,17 @@ async function replicaPids({ host }: Shop, kind: 'daemon' | 'guest'): Promise<nu
   return rows.flatMap(({ pid, guest }) => (kind === 'daemon' ? pid : (guest.pid ?? [])));
 }
 
+/** Includes a member that was removed and is not yet stopped. */
+function falconPids({ host }: Shop): number[] {
+  if (!existsSync(join(host.cluster, 'falcon.json'))) return [];
+  const place = openCluster(host.cluster);
+  return [...place.config.nodes, ...formerNodes(place.config)].flatMap(({ name }) =>
+    [daemonProcess(host.cluster, name), ...findQemu(guestIdentity(place, name))].flatMap(
+      (one) => one?.pid ?? [],
+    ),
+  );
+}
+
 function commandPid({ host }: Shop): number {
   const children = readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8')
     .trim()
@@ -61,8 +76,7 @@ async function pidsOf(shop: Shop, victim: Victim): Promise<number[]> {
   if (victim === "the domain's QEMU") return domain();
   if (victim === "Falcon's QEMU") return replicaPids(shop, 'guest');
   if (victim === 'daemons') return replicaPids(shop, 'daemon');
-  const replicas = [...(await replicaPids(shop, 'daemon')), ...(await replicaPids(shop, 'guest'))];
-  return [commandPid(shop), ...(await domain()), ...replicas, host.daemonPid];
+  return [commandPid(shop), ...(await domain()), ...falconPids(shop), host.daemonPid];
 }
 
 /** As the units do on real hosts, while the command goes on. */
