@@ -6,11 +6,14 @@ import t from 'tap';
 
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
+import { openCluster } from '../../src/hosts/open-cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
+import { changeMembers, noteMembership } from '../../src/operations/members/membership.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { run, whyNoNamespaces } from '../support/network.js';
 import type { Ran } from '../support/network.js';
+import { hasEnded } from '../support/processes.js';
 import { steadyTiming } from '../support/timing.js';
 
 t.setTimeout(300_000);
@@ -123,6 +126,17 @@ t.test('what commands have changed is no change for reload', async (t) => {
   t.match(await falcon('member', 'replace', cluster.directory, '--node', lost.node), { status: 0 });
   t.match(await falcon('reload', cluster.directory), { status: 0, out: /all hosts have this configuration/ });
   t.match(await cluster.down(), { status: 0 });
+});
+
+t.test('down also stops a member whose removal was interrupted', async (t) => {
+  const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
+  t.match(await cluster.up(), { status: 0 });
+  const { node, pid } = (await cluster.replicas()).find(({ role }) => role !== 'primary')!;
+  const silent = { out: () => undefined, say: () => undefined };
+  const left = await changeMembers(openCluster(cluster.directory), 'member-remove', { node }, silent);
+  noteMembership(cluster.directory, left);
+  t.match(await cluster.down(), { status: 0, out: new RegExp(`${node} is stopped; its data is kept`) });
+  t.ok(hasEnded(pid));
 });
 
 const cannot = whyNoNamespaces();

@@ -3,9 +3,8 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { refuseElsewhere } from '../../api/host/claim.js';
-import { nodeNamed, nodePaths } from '../../api/directory/cluster.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { formerNodes } from '../../api/config/membership.js';
 import { stopCluster } from '../../api/host/lifecycle.js';
 import { isHere } from '../../hosts/launch.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
@@ -20,7 +19,7 @@ import { openWhereItIs } from '../moved.js';
 import { serves } from '../observe/survival.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
-import { retireHost } from './retire.js';
+import { finishRemovals } from './retire.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface DestroyParams {
@@ -57,10 +56,7 @@ export async function destroyVm(directory: string, params: DestroyParams, output
 
   // Disks that stay should be left consistent.
   if (running && spared.length > 0) await shutDownGuest(place, bounds.guestShutdownMs, output);
-  // An interrupted `member remove` leaves the member's daemon running, and nothing could stop it later.
-  for (const node of formerNodes(place.config))
-    if (node.ssh === null && existsSync(nodePaths(place.directory, node.name).directory))
-      await retireHost(place, node, output);
+  await finishRemovals(place, output);
   if (!hasMachines(place)) await stopCluster(repositoryRoot, place, output.say);
   const stopped = nodes.filter((node) => present.includes(node) || (hasMachines(place) && node.ssh === null));
   await Promise.all(stopped.map(({ name }) => place.host(name).stop()));

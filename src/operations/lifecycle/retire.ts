@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 
 import type { NodeConfig } from '../../api/config/config.js';
+import { formerNodes } from '../../api/config/membership.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { nodePaths } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
@@ -45,4 +46,11 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
   } catch (error) {
     output.say(`${node.name} is excluded, but could not be stopped: ${messageOf(error)}`);
   }
+}
+
+/** Retires the former members on this machine that an interrupted `member remove` has left running. */
+export async function finishRemovals(place: ClusterPlace, output: Output): Promise<void> {
+  for (const node of formerNodes(place.config))
+    if (node.ssh === null && existsSync(nodePaths(place.directory, node.name).directory))
+      await retireHost(place, node, output);
 }

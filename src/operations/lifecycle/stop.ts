@@ -12,6 +12,7 @@ import { stopReplica } from './leaving.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, unreachedReason } from '../replicas.js';
+import { finishRemovals } from './retire.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface StopParams {
@@ -35,6 +36,7 @@ export async function stopReplicas(
   if (hasMachines(place)) await requireRunningHosts(place);
   else refuseElsewhere(place);
   await shutDownGuest(place, graceMs, output);
+  await finishRemovals(place, output);
   if (hasMachines(place)) return stopMachines(place, output);
   const running = place.config.nodes.filter(({ name }) => findDaemon(place.directory, name) !== null);
   await stopCluster(repositoryRoot, place, output.say);
