@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { guestAddress, LibvirtHost } from '../../cluster/demo/libvirt-host.js';
 import { bedSettings } from '../../cluster/demo/rdma-bed.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
+import { defaultVerbs } from '../../src/api/config/config.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
 import type { Settings } from '../../src/lib/domain.js';
 import { protectDomain } from '../../src/operations/libvirt/protect.js';
@@ -51,7 +52,7 @@ async function protect(host: LibvirtHost): Promise<void> {
   const cluster = {
     ...{ machines: [], bridges: [], nodes: 3, namespaces: true, autoAccelerator: true, unchecked: false },
     ...{ fabric: 'tcp', lan: 'learn', durability: 'disk', release: null },
-    settings: isInBed ? bedSettings({} as ClusterConfig) : {},
+    settings: isInBed ? { ...bedSettings({} as ClusterConfig), verbs: defaultVerbs } : {},
   };
   const vm = { qemu: process.env['FALCON_TEST_QEMU'] ?? null, backups: 'passive' };
   const status = await protectDomain(
