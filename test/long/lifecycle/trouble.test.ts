@@ -143,6 +143,7 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
     t.match(moved, { status: 0 }, moved.err);
     // Otherwise Redis answers BUSY after 5 s, and the guard does not count the time in which QEMU lacks a CPU.
     t.match(await redisCli(cluster, 'CONFIG', 'SET', 'lua-time-limit', '600000'), 'OK');
+    t.ok(await whole(), 'no resync is running that would copy the hang');
     const { view } = await cluster.primary();
     hangService(cluster.place);
     const next = await cluster.primary(view);
