@@ -8,7 +8,7 @@ import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
 import { isEligible, isRechecked, successorFor } from './compare.js';
 import type { Fault } from './faults.js';
-import { hasGuestFault, retryGraces } from './guest-rules.js';
+import { retryGraces } from './guest-rules.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
 /**
@@ -149,9 +149,7 @@ export class HostRules {
    */
   private decideFailing({ now, own, others, decide }: Step, incident: Incident): void {
     const keepsGuest = (member: Member): boolean =>
-      isEligible(member) &&
-      !hasGuestFault(member) &&
-      (!member.faults.includes('HOST_FAILING') || member.node < own.node);
+      isEligible(member) && !hasWorseGuest(member, own) && (!mayBeFailing(member) || member.node < own.node);
     const isLoading = ({ phase }: Member): boolean => phase === 'applying';
     if (own.phase !== 'running') decide('note', incident, 'there is no guest here');
     else if (others.some(keepsGuest)) decide('freeze', incident, 'another member has the same guest');
@@ -160,4 +158,16 @@ export class HostRules {
     this.failing = null;
     this.degrade(now, incident);
   }
+}
+
+/** A blocking request makes the service suspected in every guest, so a shared suspicion does not count. */
+function hasWorseGuest({ faults }: Member, own: Member): boolean {
+  if (faults.includes('GUEST_PANICKED')) return true;
+  return faults.includes('SERVICE_SUSPECTED') && !own.faults.includes('SERVICE_SUSPECTED');
+}
+
+/** A member announces one fault. If that is its service, its report shows a failing host only as degraded. */
+function mayBeFailing({ faults }: Member): boolean {
+  if (faults.includes('HOST_FAILING')) return true;
+  return faults.includes('SERVICE_SUSPECTED') && faults.includes('HOST_DEGRADED');
 }
