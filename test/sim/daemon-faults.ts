@@ -149,6 +149,8 @@ async function adoptionUnderHold(drill: Drill): Promise<void> {
 /** An older image is copied over that of the paused guest. The backups' disks have every record. */
 async function imageIsEdited(drill: Drill): Promise<void> {
   const { world, judge } = drill;
+  // The previous fault may still move leadership.
+  await drill.served();
   const primary = await drill.primary();
   const older = pagesOf(judge.imageOf(primary));
   await drill.served();
