@@ -172,7 +172,9 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
       await Promise.all(returns);
       t.same(running(), ['k1']);
       t.match(falcon('events', manager), order('k2'));
-      t.match(machines.run(['redis-cli', '-h', address, 'ping']), { out: /PONG/ });
+      // A guest serves from the start of its boot.
+      const answers = (): boolean => machines.run(['redis-cli', '-h', address, 'ping']).out.includes('PONG');
+      t.ok(await waitUntil(answers, { timeoutMs: 60_000, everyMs: 500 }), 'Redis answers');
     },
   );
   t.equal(await watcher.stop(), 1, 'never two at once');
