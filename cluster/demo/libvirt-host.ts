@@ -18,6 +18,8 @@ import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 
 export const guestAddress = '10.77.1.10';
+/** Not a usual name, because `falcon protect` outside the namespace joins this machine's bridge of that name. */
+const bridge = 'br-shop';
 const clientAddress = '10.77.1.200/24';
 const startMs = 60_000;
 const lookMs = 100;
@@ -50,8 +52,8 @@ export class LibvirtHost {
     chmodSync(this.directory, 0o755);
     for (const name of [netns, clientNetns]) ip(`netns add ${name}`);
     ip(`-n ${netns} link set lo up`);
-    ip(`-n ${netns} link add br0 up type bridge`);
-    ip(`-n ${netns} link add client up master br0 type veth peer name cl0 netns ${clientNetns}`);
+    ip(`-n ${netns} link add ${bridge} up type bridge`);
+    ip(`-n ${netns} link add client up master ${bridge} type veth peer name cl0 netns ${clientNetns}`);
     ip(`-n ${clientNetns} address add ${clientAddress} dev cl0`);
     ip(`-n ${clientNetns} link set cl0 up`);
     this.cabler = setInterval(() => this.cable(), lookMs);
@@ -81,7 +83,7 @@ export class LibvirtHost {
       [
         ...[...this.system, 'virt-install'],
         ...['--quiet', '--connect', this.uri, '--name', name, '--osinfo', 'debian11', '--virt-type', 'qemu'],
-        ...['--import', '--network', 'bridge=br0', '--noautoconsole', '--print-xml', ...options],
+        ...['--import', '--network', `bridge=${bridge}`, '--noautoconsole', '--print-xml', ...options],
       ],
       // Debian's own Python has its modules.
       { env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', XDG_CACHE_HOME: this.directory } },
@@ -123,7 +125,7 @@ export class LibvirtHost {
       if (spawnSync('ip', ['-n', this.netns, 'link', 'show', `up${id}`]).status === 0) return;
       ip(`-n falcon-${id}-lan link show lan0`);
       ip(
-        `-n ${this.netns} link add up${id} up master br0 type veth peer name libvirt netns falcon-${id}-lan`,
+        `-n ${this.netns} link add up${id} up master ${bridge} type veth peer name libvirt netns falcon-${id}-lan`,
       );
       ip(`-n falcon-${id}-lan link set libvirt up master lan0`);
     } catch {

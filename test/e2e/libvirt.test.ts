@@ -43,7 +43,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   });
   t.same(
     loadConfig(host.cluster).uplinks,
-    ['br0'],
+    ['br-shop'],
     'the client reaches it over the bridge that Falcon has joined',
   );
   const { out: events } = await shop.falcon(['events', host.cluster, '--json']);
@@ -79,7 +79,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   t.match(await shop.falcon(['set', host.cluster, '--memory', '320M']), { status: 0 });
   t.match(await shop.falcon(['disk', 'add', host.cluster, '--size', '8M']), { status: 0 });
   await domain.run('desc', '--config', 'edited meanwhile');
-  writeFileSync(stored, text.replace(/bridge=.br0./, "bridge='storage'"));
+  writeFileSync(stored, text.replace(/bridge=.br-shop./, "bridge='storage'"));
   const acceptanceOf = ({ out }: { out: string }): string[] => /--accept \w+/.exec(out)![0].split(' ');
   const moved = await shop.unprotect();
   t.match(moved, { status: 8, out: /^ {6}<source bridge="storage"\/>$/m }, 'a changed one is shown');

@@ -31,7 +31,7 @@ void t.test('the default guest', { skip: whyNoNamespaces() ?? false, timeout }, 
     t.match(watched, `address: ${guestAddress}/24\n`, 'it is learned from its traffic');
     t.match(watched, `assumed: the prefix length of ${guestAddress} is 24`);
 
-    execFileSync('ip', ['-n', host.netns, 'address', 'add', '10.77.0.1/22', 'dev', 'br0']);
+    execFileSync('ip', ['-n', host.netns, 'address', 'add', '10.77.0.1/22', 'dev', 'br-shop']);
     const asked = await check();
     t.match(asked, `address: ${guestAddress}/22\n`, "it is silent, in the host's network");
     t.notMatch(asked, /prefix length/);
@@ -43,7 +43,7 @@ void t.test('the default guest', { skip: whyNoNamespaces() ?? false, timeout }, 
     );
     t.match(
       await check('--address', '10.77.1.200/22'),
-      /belongs to [0-9a-f:]{17} on br0.*: correct --address/,
+      /belongs to [0-9a-f:]{17} on br-shop.*: correct --address/,
     );
     t.match(await check('--address', '10.77.0.1/22'), /belongs to this host/);
   });

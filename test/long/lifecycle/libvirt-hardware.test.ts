@@ -23,7 +23,7 @@ t.setTimeout(4 * timeout);
 const disk = (path: string, dev: string, bus: string, more = ''): string =>
   `<disk type='file'><source file='${path}'/><target dev='${dev}' bus='${bus}'/>${more}</disk>`;
 const nic = (model: string, more = ''): string =>
-  `<interface type='bridge'><source bridge='br0'/><model type='${model}'/>${more}</interface>`;
+  `<interface type='bridge'><source bridge='br-shop'/><model type='${model}'/>${more}</interface>`;
 
 async function networkDisk(t: Test, rig: HardwareDomain, dev: string): Promise<string> {
   const socket = join(rig.host.images, 'nbd');
@@ -110,7 +110,7 @@ async function growAndHandBack(
     [buses.length, 1],
   );
   t.equal(await rig.shell('nproc'), cpus);
-  const bridges = ['--bridge', Array.from({ length: count(grown, 'NIC') }, () => 'br0').join()];
+  const bridges = ['--bridge', Array.from({ length: count(grown, 'NIC') }, () => 'br-shop').join()];
   const review = await rig.unprotect(...bridges).catch(String);
   t.match(review, /other hardware than falcon protect recorded/, 'a member could have chosen it');
   await rig.unprotect(...bridges, .../--accept \w+/.exec(review)![0].split(' '));

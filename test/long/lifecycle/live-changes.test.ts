@@ -191,7 +191,7 @@ void t.test('a protected domain on q35', { skip, timeout }, async (t) => {
     <controller type='pci' model='pcie-root'/>${ports}<controller type='usb' model='none'/><memballoon model='none'/>
     <disk type='file'><source file='${domain.image('root')}'/><target dev='vda' bus='virtio'/></disk>
     <disk type='file' device='cdrom'><source file='${domain.image('medium')}'/><target dev='sda' bus='sata'/></disk>
-    <interface type='bridge'><source bridge='br0'/><model type='virtio'/></interface></devices>`);
+    <interface type='bridge'><source bridge='br-shop'/><model type='virtio'/></interface></devices>`);
   await domain.protect();
   await domain.awaitProtection();
   const rig = {
@@ -202,7 +202,7 @@ void t.test('a protected domain on q35', { skip, timeout }, async (t) => {
   };
   await changeMedia(t, rig);
   const before = await addDevices(t, rig);
-  const bridges = ['--bridge', 'br0,br0'];
+  const bridges = ['--bridge', 'br-shop,br-shop'];
   const review = await domain.unprotect(...bridges).catch(String);
   await domain.unprotect(...bridges, .../--accept \w+/.exec(review)![0].split(' '));
   t.equal(await rig.shell(devices), before, 'libvirt continues the guest with its devices');

@@ -56,7 +56,7 @@ async function startDomain(t: Test): Promise<[HardwareDomain, Secrets]> {
   const rig = await HardwareDomain.prepare(t);
   await rig.start(`<os firmware='efi'><type machine='q35'>hvm</type></os><features><acpi/><apic/></features><devices>
     <disk type='file'><source file='${rig.host.images}/boot.img'/><target dev='vda'/></disk><serial type='pty'/>
-    <interface type='bridge'><source bridge='br0'/><model type='virtio'/></interface>
+    <interface type='bridge'><source bridge='br-shop'/><model type='virtio'/></interface>
     <tpm model='tpm-crb'><backend type='emulator' version='2.0'><active_pcr_banks><sha256/></active_pcr_banks></backend></tpm></devices>`);
   const secrets = new Secrets(t, rig);
   await secrets.seal();
@@ -139,7 +139,7 @@ void t.test(
     await rig.falcon('up', cluster);
     await rig.awaitBoot();
     await secrets.seal();
-    await rig.unprotect('--reboot', '--bridge', 'br0');
+    await rig.unprotect('--reboot', '--bridge', 'br-shop');
     await rig.awaitBoot();
     await secrets.expect('unprotect --reboot');
     const [xml, state] = [join(directory, 'shop.xml'), join(directory, 'tpm')];
