@@ -117,8 +117,8 @@ export class LocalHost implements Host {
       await this.launch();
       return true;
     }
-    this.unit.allowStorage(prepareStorage(this.place, this.node));
-    this.unit.start();
+    await this.unit.allowStorage(prepareStorage(this.place, this.node));
+    await this.unit.start();
     await this.untilItAnswers(this.unit);
     return true;
   }
@@ -130,8 +130,8 @@ export class LocalHost implements Host {
       await stopKeepingGuests(this.place, [this.node], this.say);
       return this.launch();
     }
-    this.unit.allowStorage(prepareStorage(this.place, this.node));
-    this.unit.restart();
+    await this.unit.allowStorage(prepareStorage(this.place, this.node));
+    await this.unit.restart();
     await this.untilItAnswers(this.unit);
   }
 
@@ -186,7 +186,7 @@ export class LocalHost implements Host {
     const { running } = await this.fate();
     // Asked by its socket it does not hand over first: that was done before, or all are stopped.
     await stopDaemons(this.place, [this.node], stopOrder, this.say);
-    this.unit?.stop(startsAtBoot);
+    await this.unit?.stop(startsAtBoot);
     if (this.node.ssh !== null) await tidyHost(this.place, this.node, stopOrder, this.say);
     return running;
   }
@@ -221,7 +221,7 @@ export class LocalHost implements Host {
       throw new FalconError('DESTROY_REFUSED', 'a fleet manages it; run falcon vm remove first');
     if (step === 'check') return [];
     await this.stop();
-    this.unit?.allowStorage(null);
+    await this.unit?.allowStorage(null);
     return removeClusterFiles(this.place);
   }
 

@@ -1,7 +1,8 @@
 /** The systemd unit of a replica: `falcond@CLUSTER` runs the one that lives on this host, from /var/lib/falcon/CLUSTER. */
-import { execFileSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 
 import type { AdminInput } from '../api/admin/admin-requests.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
@@ -59,7 +60,7 @@ export class ReplicaUnit {
   }
 
   /** Lets the replica write to this folder, and makes it wait for its mount. null: to none. */
-  allowStorage(folder: string | null): void {
+  async allowStorage(folder: string | null): Promise<void> {
     const directory = `/etc/systemd/system/${this.name}.d`;
     const file = join(directory, 'storage.conf');
     const lines = ['[Unit]', `RequiresMountsFor="${folder}"`, '[Service]', `ReadWritePaths="-${folder}"`];
@@ -71,32 +72,46 @@ export class ReplicaUnit {
       mkdirSync(directory, { recursive: true, mode: 0o755 });
       writeForced(file, text, 'w');
     }
-    this.systemctl('START_FAILED', 'daemon-reload');
+    await this.systemctl('START_FAILED', 'daemon-reload');
   }
 
   /** From now on, and whenever the host boots. Errors: START_FAILED. */
-  start(): void {
-    // An earlier run may have used up its tries.
-    says('systemctl', 'reset-failed', this.name);
-    this.systemctl('START_FAILED', 'enable', '--quiet', '--now', this.name);
+  async start(): Promise<void> {
+    const isBusy = !['inactive', 'failed'].includes(this.state ?? '');
+    // An earlier run may have used up its tries. Resetting an attempt that is under way would record it as a
+    // success, and systemd would not repeat it.
+    if (!isBusy) says('systemctl', 'reset-failed', this.name);
+    const enable = (): Promise<void> =>
+      this.systemctl('START_FAILED', 'enable', '--quiet', '--now', this.name);
+    try {
+      await enable();
+    } catch (error) {
+      if (!isBusy) throw error;
+      // This was the result of the attempt that was under way, whose cause may be gone by now.
+      await enable();
+    }
   }
 
   /** Whatever runs ends first, and hands over if it leads. Errors: START_FAILED. */
-  restart(): void {
+  async restart(): Promise<void> {
     says('systemctl', 'reset-failed', this.name);
-    this.systemctl('START_FAILED', 'restart', this.name);
+    await this.systemctl('START_FAILED', 'restart', this.name);
   }
 
   /** Errors: STOP_FAILED. */
-  stop(startsAtBoot: boolean): void {
-    this.systemctl('STOP_FAILED', ...(startsAtBoot ? ['stop'] : ['disable', '--quiet', '--now']), this.name);
+  async stop(startsAtBoot: boolean): Promise<void> {
+    await this.systemctl(
+      'STOP_FAILED',
+      ...(startsAtBoot ? ['stop'] : ['disable', '--quiet', '--now']),
+      this.name,
+    );
     says('systemctl', 'reset-failed', this.name);
     rmSync(this.environmentFile, { force: true });
   }
 
   /** Whether it runs or is about to: systemd restarts a failed unit. */
   get active(): boolean {
-    const state = says('systemctl', 'show', '--property=ActiveState', '--value', this.name);
+    const { state } = this;
     return state === 'active' || state === 'activating' || state === 'reloading';
   }
 
@@ -111,9 +126,14 @@ export class ReplicaUnit {
     return explainingText(says('journalctl', ...words) ?? '');
   }
 
-  private systemctl(code: 'START_FAILED' | 'STOP_FAILED', ...words: string[]): void {
+  private get state(): string | null {
+    return says('systemctl', 'show', '--property=ActiveState', '--value', this.name);
+  }
+
+  /** Does not block: a job takes seconds, and this process may also answer a manager's health checks. */
+  private async systemctl(code: 'START_FAILED' | 'STOP_FAILED', ...words: string[]): Promise<void> {
     try {
-      execFileSync('systemctl', words, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] });
+      await promisify(execFile)('systemctl', words);
     } catch (error) {
       // systemctl only refers to the journal, which has the reason.
       const said = (error as { stderr?: string }).stderr?.trim().split('\n')[0] ?? '';

@@ -10,6 +10,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import type { FleetVm } from '../../../src/api/admin/fleet.js';
+import { permitPath } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { IpmiBmc } from '../../support/bmc.js';
@@ -142,11 +143,25 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
     );
   /** It was fenced before the VM began elsewhere. */
   const order = (host: string): RegExp => new RegExp(`${host} .*-> Fenced[^]*lone .*serves`);
+  const history = (): string => machines.falcon('events', manager).out;
   t.ok(await servesAt('k1'));
+
+  /**
+   * Back without a permit, k1 fails one start after another. The next of them now lasts until long after the
+   * permit has come, so the manager's start finds it under way, and outlasts several health checks.
+   */
+  const prolongRefusal = (): void => {
+    const permit = permitPath(join('/var/lib/falcon', config.cluster, 'k1'));
+    const wait = `until grep -qf /proc/sys/kernel/random/boot_id ${permit}; do sleep 0.2; done; sleep 10`;
+    const dropIns = join(machines.root('k1'), `etc/systemd/system/falcond@${config.cluster}.service.d`);
+    mkdirSync(dropIns, { recursive: true });
+    writeFileSync(join(dropIns, 'wait.conf'), `[Service]\nExecStopPost=+/bin/sh -c '${wait}'\n`);
+    machines.output('k1', 'systemctl daemon-reload');
+  };
 
   await t.test('a host dies, and comes back when the other one begins', async (t) => {
     await machines.kill('k1');
-    t.ok(await servesAt('k2'), JSON.stringify(state()));
+    t.ok(await servesAt('k2'), 'it serves on k2', { events: history() });
     t.equal(returns.length, 1);
     await Promise.all(returns);
     const changed = await waitUntil(() => state() === undefined || running().length !== 1, {
@@ -155,7 +170,7 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
     });
     t.notOk(changed, 'it stays so');
     t.same(running(), ['k2']);
-    t.match(falcon('events', manager), order('k1'));
+    t.match(history(), order('k1'));
     t.match(machines.run(['redis-cli', '-h', address, 'ping']), { out: /PONG/ });
   });
 
@@ -164,14 +179,16 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
     async (t) => {
       const isWell = (): boolean => /k1 +Available/.test(machines.falcon('host', 'list').out);
       t.ok(await waitUntil(isWell, { timeoutMs: 60_000, everyMs: 500 }));
+      prolongRefusal();
       t.match(machines.ssh('k2', 'umount -l /var/lib/falcon-shared'), { status: 0 });
       machines.plug('k2', 'down');
       t.same(running(), ['k2'], 'it knows of nothing');
-      t.ok(await servesAt('k1'), JSON.stringify(state()));
+      t.ok(await servesAt('k1'), 'it serves on k1', { events: history() });
       t.equal(returns.length, 2);
       await Promise.all(returns);
       t.same(running(), ['k1']);
-      t.match(falcon('events', manager), order('k2'));
+      t.match(history(), order('k2'));
+      t.notMatch(history(), /replica k1 on k\d: failed/, 'at the first attempt');
       // A guest serves from the start of its boot.
       const answers = (): boolean => machines.run(['redis-cli', '-h', address, 'ping']).out.includes('PONG');
       t.ok(await waitUntil(answers, { timeoutMs: 60_000, everyMs: 500 }), 'Redis answers');
