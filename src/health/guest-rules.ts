@@ -38,7 +38,7 @@ interface Evidence {
   responded: boolean;
 }
 
-export function hasGuestFault({ faults }: Member): boolean {
+function hasGuestFault({ faults }: Member): boolean {
   return faults.includes('SERVICE_SUSPECTED') || faults.includes('GUEST_PANICKED');
 }
 
