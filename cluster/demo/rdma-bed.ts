@@ -51,6 +51,19 @@ export function runInBed(program: string, options: RdmaDemoOptions): number {
   return status;
 }
 
+/** An emulated daemon can be silent for longer than the defaults allow. */
+export const bedTimeouts = {
+  tickMs: 50,
+  reportMs: 500,
+  handshakeMs: 15_000,
+  backupLagMs: 2000,
+  checkpointPauseMs: 10_000,
+  daemonStartMs: 120_000,
+  daemonStopMs: 30_000,
+  adminRequestMs: 10_000,
+  statusPollMs: 500,
+};
+
 /** Three daemons, their guests, the RDMA devices and the client share one emulated CPU. */
 export function bedSettings({ poll, log, guard, verbs }: ClusterConfig): Partial<ClusterConfig> {
   return {
@@ -63,17 +76,7 @@ export function bedSettings({ poll, log, guard, verbs }: ClusterConfig): Partial
       retryMs: 100,
       stallMs: 10_000,
     },
-    timeouts: {
-      tickMs: 50,
-      reportMs: 500,
-      handshakeMs: 15_000,
-      backupLagMs: 2000,
-      checkpointPauseMs: 10_000,
-      daemonStartMs: 120_000,
-      daemonStopMs: 30_000,
-      adminRequestMs: 10_000,
-      statusPollMs: 500,
-    },
+    timeouts: bedTimeouts,
     poll: { ...poll, realtime: false, spinUs: 0 },
     log: { ...log, memoryBytes: 16 * MiB, segmentBytes: 8 * MiB, ringBytes: 2 * MiB },
     guard: { ...guard, logSlowMs: 20_000, silentMs: 30_000 },

@@ -9,6 +9,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSy
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+import { bedTimeouts } from '../../cluster/demo/rdma-bed.js';
 import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { callDaemon } from '../../src/api/admin/client.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
@@ -78,7 +79,10 @@ const bed: FabricBed = {
   environment: (node) => ({ LD_PRELOAD: join(native, 'lost_pair.so'), FALCON_LOSE_PAIR: join(orders, node) }),
   configure(config, directory) {
     running.directory = directory;
-    config['verbs'] = { timeout: 16, retry: 3, trafficClass: 106, serviceLevel: 3 };
+    config['timeouts'] = bedTimeouts;
+    // Here a write can wait a second for its acknowledgement, and so can an fsync.
+    config['guard'] = { logSlowMs: 20_000 };
+    config['verbs'] = { timeout: 17, retry: 5, trafficClass: 106, serviceLevel: 3 };
     // Where the emulated processors are few, a thread with realtime priority keeps the device's own work waiting.
     config['poll'] = { realtime: false };
     (config['nodes'] as Record<string, unknown>[]).forEach((node, i) => {

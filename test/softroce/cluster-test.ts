@@ -7,7 +7,7 @@ import t from 'tap';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { runBed, TapReader } from './bed.js';
 
-const limitSeconds = 1200;
+const limitSeconds = 2400;
 t.setTimeout((limitSeconds + 50) * 1000);
 const inside = join(repositoryRoot, 'dist/test/softroce/cluster-inside.js');
 

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 
 import { failSwitch } from '../../cluster/faults/gray-faults.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
+import { bounds } from '../../src/lib/bounds.js';
 import type { FabricCluster, Step } from '../support/fabric-cluster.js';
 
 /** Waits until `node` is connected to `peer` over that fabric, and, if given, at that address. */
@@ -12,11 +14,14 @@ export function uses(
   fabric: string,
   at = /./,
 ): Promise<void> {
-  return made.becomes(node, `connected to ${peer} by ${fabric} at ${at}`, ({ peers }) => {
+  const isConnected = ({ peers }: ReplicaStatus): boolean => {
     const { state, paths = [] } = peers.find(({ name }) => name === peer)!;
     const active = paths.find((path) => path.state === 'active');
     return state === 'up' && active?.fabric === fabric && at.test(active.to);
-  });
+  };
+  // Each failure of a pair, in whichever step, doubles the time before it returns to RDMA.
+  const holdDownMs = fabric === 'verbs' ? bounds.pathHoldMaxMs : 0;
+  return made.becomes(node, `connected to ${peer} by ${fabric} at ${at}`, isConnected, holdDownMs);
 }
 
 /** `rdmaCable`: of h1. */

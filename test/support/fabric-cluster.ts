@@ -90,8 +90,13 @@ export class FabricCluster {
     return this.live.primary(aboveView, this.patienceMs);
   }
 
-  async becomes(node: string, what: string, holds: (replica: ReplicaStatus) => boolean): Promise<void> {
-    const reached = await this.live.becomes(node, holds, this.patienceMs);
+  async becomes(
+    node: string,
+    what: string,
+    holds: (replica: ReplicaStatus) => boolean,
+    holdDownMs = 0,
+  ): Promise<void> {
+    const reached = await this.live.becomes(node, holds, this.patienceMs + holdDownMs);
     if (reached) return;
     const now = (await this.live.replicas()).find((one) => one.node === node);
     assert.fail(`${node} does not become ${what}: ${JSON.stringify(now)}`);
