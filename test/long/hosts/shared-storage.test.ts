@@ -170,7 +170,7 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
     });
     t.notOk(changed, 'it stays so');
     t.same(running(), ['k2']);
-    t.match(history(), order('k1'));
+    t.match(falcon('events', manager), order('k1'));
     t.match(machines.run(['redis-cli', '-h', address, 'ping']), { out: /PONG/ });
   });
 
@@ -187,7 +187,7 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
       t.equal(returns.length, 2);
       await Promise.all(returns);
       t.same(running(), ['k1']);
-      t.match(history(), order('k2'));
+      t.match(falcon('events', manager), order('k2'));
       t.notMatch(history(), /replica k1 on k\d: failed/, 'at the first attempt');
       // A guest serves from the start of its boot.
       const answers = (): boolean => machines.run(['redis-cli', '-h', address, 'ping']).out.includes('PONG');
