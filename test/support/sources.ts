@@ -1,6 +1,6 @@
 /** The project's own source files, for tests about the sources. */
 import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 
@@ -9,6 +9,11 @@ const generated = new Set(['node_modules', '.git', '.tap']);
 /** Absolute paths of all files under the given directories of the repository, in a fixed order. */
 export function sourceFiles(directories: readonly string[]): string[] {
   return directories.flatMap((directory) => walk(join(repositoryRoot, directory))).sort();
+}
+
+/** Matches the path inside the repository, so the location of the checkout has no effect. */
+export function pathMatches(path: string, pattern: RegExp): boolean {
+  return pattern.test(relative(repositoryRoot, path));
 }
 
 function walk(directory: string): string[] {

@@ -9,7 +9,7 @@ import t from 'tap';
 import ts from 'typescript';
 
 import { repositoryRoot } from '../../src/lib/root.js';
-import { sourceFiles } from '../support/sources.js';
+import { pathMatches, sourceFiles } from '../support/sources.js';
 
 const keeper = 'engine/vm/guest-keeper';
 const queue = 'engine/vm/guest-queue';
@@ -93,7 +93,9 @@ const authors: readonly (readonly [pattern: RegExp, modules: readonly string[]])
 
 const source = join(repositoryRoot, 'src');
 const moduleOf = (path: string): string => relative(source, path).replace(/\.ts$/, '');
-const paths = sourceFiles(['src']).filter((path) => path.endsWith('.ts') && !path.includes('/ui/page/'));
+const paths = sourceFiles(['src']).filter(
+  (path) => path.endsWith('.ts') && !pathMatches(path, /^src\/ui\/page\//),
+);
 const textOf = (path: string): string => readFileSync(join(repositoryRoot, path), 'utf8');
 
 interface Use {

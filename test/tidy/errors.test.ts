@@ -13,7 +13,7 @@ import {
   remoteError,
 } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { sourceFiles } from '../support/sources.js';
+import { pathMatches, sourceFiles } from '../support/sources.js';
 
 const upper = '[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)*';
 
@@ -21,7 +21,7 @@ const table = join(repositoryRoot, 'src/lib/errors.ts');
 
 /** The remedies and the reference name every code, and use none. */
 const users = sourceFiles(['src', 'native', 'cluster']).filter(
-  (path) => path !== table && !/\/(cluster\/reference\/|lib\/remedies\.ts)/.test(path),
+  (path) => path !== table && !pathMatches(path, /^(cluster\/reference\/|src\/lib\/remedies\.ts)/),
 );
 
 /** Where a code is written down, by language. */

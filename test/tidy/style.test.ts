@@ -5,7 +5,7 @@ import t from 'tap';
 import ts from 'typescript';
 
 import { repositoryRoot } from '../../src/lib/root.js';
-import { sourceFiles } from '../support/sources.js';
+import { pathMatches, sourceFiles } from '../support/sources.js';
 
 const functionMaxLines = 100;
 
@@ -50,9 +50,6 @@ function expectNone(
 
 const files = sourceFiles(['src', 'native', 'test', 'cluster', 'bench']);
 
-/** Matches the path inside the repository, so the location of the checkout has no effect. */
-const matches = (path: string, pattern: RegExp): boolean => pattern.test(relative(repositoryRoot, path));
-
 /** The text of each function. In C and C++ it is found by the layout that the formatters give it. */
 function functionsOf(path: string, text: string): string[] {
   const native =
@@ -95,7 +92,7 @@ void t.test('words that are not wanted', (t) => {
     if (path.endsWith('.patch') || path.endsWith('tidy/style.test.ts')) continue;
     expectNone(t, path, text, banned);
     if (path.endsWith('.ts')) expectNone(t, path, text, bannedTypeScript);
-    if (matches(path, /native\/.*\.(cc|h)$/) && !matches(path, /native\/qemu\/|bench\/native\//))
+    if (pathMatches(path, /native\/.*\.(cc|h)$/) && !pathMatches(path, /native\/qemu\/|bench\/native\//))
       expectNone(t, path, withoutComments(text), bannedNative);
   }
   t.end();
@@ -108,7 +105,7 @@ function withoutComments(text: string): string {
 }
 
 void t.test('every TypeScript file of the program says what it is for', (t) => {
-  for (const path of files.filter((file) => matches(file, /^src\/(?!cli\/commands\/).*\.ts$/))) {
+  for (const path of files.filter((file) => pathMatches(file, /^src\/(?!cli\/commands\/).*\.ts$/))) {
     const text = readFileSync(path, 'utf8').replace(/^#!.*\n/, '');
     if (!/^(?:import [^;]*;\s*)*\/(\*\*|\/)/.test(text))
       t.fail(`${relative(repositoryRoot, path)} does not open with its purpose`);
@@ -117,7 +114,7 @@ void t.test('every TypeScript file of the program says what it is for', (t) => {
 });
 
 void t.test('every native header says what it is for', (t) => {
-  for (const path of files.filter((file) => matches(file, /\bnative\/(?!qemu\/).*\.h$/))) {
+  for (const path of files.filter((file) => pathMatches(file, /\bnative\/(?!qemu\/).*\.h$/))) {
     if (!/^\/[/*]/.test(readFileSync(path, 'utf8')))
       t.fail(`${relative(repositoryRoot, path)} does not open with its purpose`);
   }
