@@ -53,7 +53,8 @@ constexpr size_t kStepOperationsMost = kDiskChunks / 2;
 constexpr size_t kLastChange = kDiskPages - kSetChunkPages;
 
 // Two planes with sparse disks, which differ in the last of the pages that the tests report.
-class Resync : public Pair {
+// The folder is the first base, so that it outlives the planes' threads, which remove files in it.
+class Resync : private Folder, public Pair {
  public:
   explicit Resync(size_t ram_pages = kRamPages)
       : Pair(64 << 10, 3, true), options(SessionOf(ram_pages * kPageBytes)) {
@@ -69,7 +70,7 @@ class Resync : public Pair {
   }
 
   [[nodiscard]] std::string Path(const std::string& name, PeerId i) const {
-    return folder_.path() + "/" + name + std::to_string(i);
+    return path() + "/" + name + std::to_string(i);
   }
   Sessions& sessions(PeerId i) { return member[i].plane->sessions(); }
 
@@ -145,7 +146,6 @@ class Resync : public Pair {
   TransferOptions options;
 
  private:
-  Folder folder_;
   std::array<DiskImage, 2> disks_;
   size_t most_ = 0;
 };
