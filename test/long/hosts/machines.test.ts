@@ -159,7 +159,7 @@ t.test('a VM on three machines', skip, async (t) => {
     machines.ssh('h1', 'ip link set br0 mtu 1500');
     const manual = machines.ssh('h1', 'zcat /usr/share/man/man1/falcon.1.gz').out;
     t.match(manual, /^\.SS falcon status DIR\n[^]*^\.SS falcon host list\n/m);
-    t.match(machines.ssh('h1', 'falcon doctor'), { out: /Node +24/ }, 'also without a cluster');
+    t.match(machines.ssh('h1', 'falcon doctor'), { out: /Node +26/ }, 'also without a cluster');
     t.match(
       machines.ssh(
         'h1',

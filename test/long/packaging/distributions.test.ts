@@ -24,15 +24,14 @@ const run = (program: string, ...words: string[]): string =>
   execFileSync(program, words, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'], timeout }).trim();
 const built = (script: string, ...words: string[]): string => run(join(repositoryRoot, script), ...words);
 
-/** Debian's own programs need its glibc, so only those of the package get the older one, and a libgcc for it. */
+/** Debian's own programs need its glibc, so only those of the package get the older one. */
 function useOldGlibc(root: string, prefix: string): void {
   const create = ['create', '--quiet', '--yes', '--no-rc', '--override-channels', '--channel', 'conda-forge'];
-  run('micromamba', ...create, '--prefix', prefix, 'sysroot_linux-64=2.34', 'libgcc');
+  run('micromamba', ...create, '--prefix', prefix, 'sysroot_linux-64=2.34');
   const glibc = join(prefix, 'x86_64-conda-linux-gnu/sysroot/lib64');
   const libraries = join(root, own, 'node/lib');
   for (const name of readdirSync(glibc).filter((one) => /\.so\.\d$/.test(one)))
     copyFileSync(join(glibc, name), join(libraries, name));
-  copyFileSync(join(prefix, 'lib/libgcc_s.so.1'), join(libraries, 'libgcc_s.so.1'));
   const programs = [
     'node/bin/node',
     'qemu/qemu-system-x86_64',
