@@ -104,7 +104,7 @@ export class KeyClient {
     this.random = new Random(options.seed);
     this.ended = new Promise((resolve) => (this.onEnded = resolve));
     socket.setNoDelay(true);
-    socket.on('data', (chunk) => this.onData(chunk));
+    socket.on('data', (chunk: Buffer) => this.onData(chunk));
     socket.on('error', (error) => this.end(`the connection broke: ${error.message}`));
     socket.on('close', () => this.end('the connection was closed'));
     this.silence = setInterval(() => {

@@ -71,7 +71,7 @@ class SharingClient {
     this.history = history;
     this.uses = uses;
     socket.setNoDelay(true);
-    socket.on('data', (chunk) => {
+    socket.on('data', (chunk: Buffer) => {
       for (const reply of this.parser.take(chunk)) this.waiting?.(reply);
     });
     socket.on('error', () => (this.alive = false));

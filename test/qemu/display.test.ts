@@ -2,7 +2,6 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
-import { Duplex, PassThrough } from 'node:stream';
 
 import t from 'tap';
 
@@ -11,6 +10,7 @@ import type { ConsoleConnection, ConsoleRequest } from '../../src/api/admin/cons
 import { newHardware } from '../../src/api/config/hardware-config.js';
 import { startConsoleServer } from '../../src/daemon/console/console-server.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
+import { streamPair } from '../../src/lib/stream-pair.js';
 import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import { Viewer } from '../support/consoles.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -71,11 +71,11 @@ void t.test('keys reach the guest, also across a pause', { skip: cannotRun() }, 
   const boots = async (): Promise<boolean> => byteAt(BIOS.cursorRow) >= 3;
   await until('the BIOS tries to boot', boots, PATIENCE_MS);
 
-  const [there, back] = [new PassThrough(), new PassThrough()];
-  const relay = new VncRelay(Duplex.from({ readable: there, writable: back }));
+  const [viewerEnd, relayEnd] = streamPair();
+  const relay = new VncRelay(relayEnd);
   void relay.readUser();
   void relay.readGuest((await open('vnc')).stream);
-  const viewer = await Viewer.connect(Duplex.from({ readable: back, writable: there }));
+  const viewer = await Viewer.connect(viewerEnd);
   t.ok(await viewer.hasFullScreens(1));
   t.equal(barriers, 0, 'watching is no input');
 

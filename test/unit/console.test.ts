@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { join } from 'node:path';
-import { Duplex, PassThrough } from 'node:stream';
+import type { Duplex } from 'node:stream';
 import { setImmediate as turn } from 'node:timers/promises';
 
 import t, { type Test } from 'tap';
@@ -16,6 +16,7 @@ import type { MemberStanding } from '../../src/guest/verdict.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import * as rfb from '../../src/lib/rfb.js';
+import { streamPair } from '../../src/lib/stream-pair.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
@@ -25,10 +26,9 @@ import { temporaryDirectory } from '../support/directory.js';
 const soon = { timeoutMs: 60_000, everyMs: 1 };
 
 function pair(): [Duplex, Duplex] {
-  const [there, back] = [new PassThrough(), new PassThrough()];
-  const end = (readable: PassThrough, writable: PassThrough): Duplex =>
-    Duplex.from({ readable, writable }).on('error', () => undefined);
-  return [end(back, there), end(there, back)];
+  const ends = streamPair();
+  for (const end of ends) end.on('error', () => undefined);
+  return ends;
 }
 
 /** Member 0 leads while `standings` is not null. */

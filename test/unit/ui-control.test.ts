@@ -3,13 +3,13 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
-import { Duplex, PassThrough } from 'node:stream';
 import t from 'tap';
 import { WebSocket } from 'ws';
 
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { clientMessages, fullUpdateRequest, greetServer } from '../../src/lib/rfb.js';
+import { streamPair } from '../../src/lib/stream-pair.js';
 import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import { runFalcon } from '../../src/ui/run-falcon.js';
 import type { UiServer } from '../../src/ui/server.js';
@@ -119,11 +119,7 @@ void t.test('the display has the guards of the API', async (t) => {
 });
 
 void t.test('a viewer that may only look reaches the guest with no key and no pointer', async (t) => {
-  const pair = (): [Duplex, Duplex] => {
-    const [a, b] = [new PassThrough(), new PassThrough()];
-    return [Duplex.from({ readable: a, writable: b }), Duplex.from({ readable: b, writable: a })];
-  };
-  const [[viewer, viewerEnd], [guest, guestEnd]] = [pair(), pair()];
+  const [[viewer, viewerEnd], [guest, guestEnd]] = [streamPair(), streamPair()];
   const relay = new VncRelay(viewerEnd, true);
   void relay.readUser();
   void relay.readGuest(guestEnd);

@@ -278,7 +278,7 @@ function readAt(file: number, offset: number, length: number): Buffer {
   return bytes.subarray(0, readSync(file, bytes, 0, length, offset));
 }
 
-async function read(device: FileHandle, offset: number, bytes: number): Promise<Buffer> {
+async function read(device: FileHandle, offset: number, bytes: number): Promise<Buffer<ArrayBuffer>> {
   return (await device.read(Buffer.alloc(bytes), 0, bytes, offset)).buffer;
 }
 

@@ -51,7 +51,7 @@ function exchange(path: string, method: string, params: unknown, options: CallOp
     socket.once('close', () =>
       finish(new FalconError('DAEMON_UNREACHABLE', `${path}: closed before it answered`)),
     );
-    socket.on('data', (chunk) => {
+    socket.on('data', (chunk: Buffer) => {
       try {
         const line = splitter.take(chunk)[0];
         if (line === undefined) return;

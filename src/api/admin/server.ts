@@ -148,7 +148,7 @@ class Connection {
       if (!this.answering && this.socket.writable)
         this.refuse(new FalconError('REQUEST_SLOW', 'the connection was idle'));
     });
-    this.socket.on('data', (chunk) => this.job.run(() => this.onData(chunk)));
+    this.socket.on('data', (chunk: Buffer) => this.job.run(() => this.onData(chunk)));
     this.socket.once('close', () => this.stopTimer());
   }
 

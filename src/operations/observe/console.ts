@@ -1,5 +1,5 @@
 /** The VM's serial port and display as byte streams that follow the primary across failovers and reboots, and screenshots. */
-import { Duplex, PassThrough } from 'node:stream';
+import type { Duplex } from 'node:stream';
 import { setTimeout as setTimeoutPromise } from 'node:timers/promises';
 
 import { nodeNamed } from '../../api/directory/cluster.js';
@@ -10,6 +10,7 @@ import { bounds } from '../../lib/bounds.js';
 import { ByteReader } from '../../lib/byte-reader.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { ErrorCode } from '../../lib/errors.js';
+import { streamPair } from '../../lib/stream-pair.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import { SerialRelay, VncRelay } from './console-relay.js';
 import type { Output } from '../output.js';
@@ -37,12 +38,10 @@ export async function openConsole(
   { viewOnly = false } = {},
 ): Promise<Duplex> {
   const first = await attachSoon(place, kind);
-  const [fromUser, toUser] = [new PassThrough(), new PassThrough()];
-  const outer = Duplex.from({ readable: toUser, writable: fromUser });
-  const user = Duplex.from({ readable: fromUser, writable: toUser });
+  const [outer, user] = streamPair();
   user.on('error', () => undefined);
   follow({ place, kind, user, output, viewOnly }, first).then(
-    () => toUser.end(),
+    () => user.end(),
     (error: unknown) => outer.destroy(asFalconError(error)),
   );
   return outer;
