@@ -30,10 +30,6 @@ export default tseslint.config(
       'no-restricted-syntax': [
         'error',
         { selector: 'ExportDefaultDeclaration', message: 'Exports have names.' },
-        {
-          selector: "MemberExpression[object.name='AbortSignal'][property.name='any']",
-          message: 'Node.js 20 forgets such signals: use limited() of src/lib/time.ts.',
-        },
         { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
       ],
     },

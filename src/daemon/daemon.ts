@@ -19,7 +19,6 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import type { SideJob } from '../lib/side-job.js';
 import { monotonicMs, sleep } from '../lib/time.js';
-import { withResolvers } from '../lib/with-resolvers.js';
 import type { EndReason } from '../guest/disruptions.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin/admin-handlers.js';
@@ -53,7 +52,7 @@ interface Timers {
 }
 
 export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
-  const { promise: ended, resolve: end } = withResolvers<FalconError | null>();
+  const { promise: ended, resolve: end } = Promise.withResolvers<FalconError | null>();
   let stopWanted = false;
   const shutDown = (): void => {
     stopWanted = true;
@@ -122,7 +121,7 @@ async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers>
   const { engine, warn } = parts;
   const { replica } = parts.log;
   const servers: Servers = {};
-  const { promise: ready, resolve: markOnline } = withResolvers();
+  const { promise: ready, resolve: markOnline } = Promise.withResolvers<void>();
   try {
     servers.admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, parts.recorder), {
       warn,

@@ -4,10 +4,7 @@ export function sleep(milliseconds: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, milliseconds));
 }
 
-/**
- * Fires when `signal` does, and `milliseconds` from now. AbortSignal.any of a timeout would be the same, but with Node.js 20 a collection of garbage silences
- * it for good.
- */
+/** Fires when `signal` does, or `milliseconds` from now with the reason "no answer in time". */
 export function limited(signal: AbortSignal, milliseconds: number): AbortSignal {
   const controller = new AbortController();
   const end = (): void => {

@@ -2,7 +2,7 @@
  * The permanent state of a TPM 2.0, in swtpm's files and on the VM's disk with the bus `tpm`. That disk has two slots, each with the
  * blob that swtpm hands to a migration. native/qemu/migration/falcon-tpm.c has the same layout.
  */
-import { gzipSync } from 'node:zlib';
+import { crc32 } from 'node:zlib';
 
 import { mebibyte } from './disks.js';
 import { FalconError } from './errors.js';
@@ -72,8 +72,6 @@ function withHeader(model: Buffer, flags: number, values: readonly Buffer[]): Bu
   return result;
 }
 
-/** CRC-32, from gzip's trailer: Node.js 20.0 has no other. */
 function checksumOf(one: Buffer): number {
-  const packed = gzipSync(one.subarray(slot.sequenceAt, slot.stateAt + one.readUInt32LE(slot.lengthAt)));
-  return packed.readUInt32LE(packed.length - 8);
+  return crc32(one.subarray(slot.sequenceAt, slot.stateAt + one.readUInt32LE(slot.lengthAt)));
 }

@@ -26,7 +26,6 @@ import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { limited, waitUntil } from '../lib/time.js';
-import { withResolvers } from '../lib/with-resolvers.js';
 import type { View } from '../wire/viewstamp.js';
 import { FleetLog, packEntry, packSnapshot } from './fleet-log.js';
 import type { LogEntry } from './fleet-log.js';
@@ -132,7 +131,7 @@ export class Manager {
     if (waiting !== undefined) return waiting.answer;
     if (this.findings.length >= bounds.findingsMax)
       throw new FalconError('ADMIN_BUSY', 'too many orders wait for the log of the fleet');
-    const { promise: answer, resolve, reject } = withResolvers<Refusal>();
+    const { promise: answer, resolve, reject } = Promise.withResolvers<Refusal>();
     this.orders.set(id, { answer, resolve, reject });
     this.findings.push({ type: 'order', id, order });
     this.propose();
