@@ -91,7 +91,7 @@ function scripted(): {
   const socket = new PassThrough();
   const agent = new GuestAgent(socket, () => undefined);
   const lines = (): string[] =>
-    String(socket.read() ?? '')
+    String(socket.read(socket.readableLength) ?? '')
       .split('\n')
       .filter(Boolean);
   return {

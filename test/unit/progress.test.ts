@@ -21,7 +21,10 @@ function copy(t: Test, output: ProgressOutput, seconds: number): void {
 
 function screen(isTTY: boolean): { stream: WriteStream; text: () => string } {
   const stream = Object.assign(new PassThrough({ highWaterMark: 1e6 }), { isTTY, columns: 100 });
-  return { stream: stream as unknown as WriteStream, text: () => String(stream.read() ?? '') };
+  return {
+    stream: stream as unknown as WriteStream,
+    text: () => String(stream.read(stream.readableLength) ?? ''),
+  };
 }
 
 void t.test('a log gets few lines, with rate and time left', async (t) => {
