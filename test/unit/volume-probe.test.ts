@@ -10,8 +10,10 @@ import type { Volumes } from '../../src/adapters/disks/volume-probe.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { fillUp, ownMemoryFileSystem } from '../support/memory-file-system.js';
+import { openFilesIn } from '../support/open-files.js';
 
 const mounts = { skip: process.getuid?.() !== 0 && 'needs root to mount a tmpfs' };
 
@@ -40,6 +42,17 @@ void t.test('a probe leaves no file behind, and does not touch the image', async
   t.same(await prober(t, directory, { disks: [disk] })(), ['ok', 'ok']);
   t.same(readdirSync(directory), ['disk.img']);
   t.equal(readFileSync(disk.path, 'utf8'), 'guest data');
+});
+
+void t.test('a probe that is closed while it opens its file leaves nothing open', async (t) => {
+  const directory = temporaryDirectory(t);
+  const volumes = new HostVolumes({ logDirectories: [directory], disks: [] });
+  const first = volumes.log();
+  volumes.close();
+  await first;
+  t.equal(await volumes.log(), 'failed', 'it opens no other');
+  t.ok(await waitUntil(() => openFilesIn(directory).length === 0, { timeoutMs: 10_000, everyMs: 5 }));
+  t.same(readdirSync(directory), []);
 });
 
 void t.test('a volume that takes no write has failed, until it does again', async (t) => {

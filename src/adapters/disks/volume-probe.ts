@@ -20,10 +20,46 @@ interface Probe {
   close(): Promise<void>;
 }
 
+/** Opens a file at its first use, and again after that has failed. */
+class LazyFile {
+  private readonly openFile: () => Promise<FileHandle>;
+  private file: Promise<FileHandle> | null = null;
+  private isClosed = false;
+
+  constructor(openFile: () => Promise<FileHandle>) {
+    this.openFile = openFile;
+  }
+
+  async get(): Promise<FileHandle> {
+    if (this.isClosed) throw new Error('the probe is closed');
+    this.file ??= this.openFile().catch((error: unknown) => {
+      this.file = null;
+      throw error;
+    });
+    return this.file;
+  }
+
+  /** Also closes a file that is still being opened. */
+  async close(): Promise<void> {
+    this.isClosed = true;
+    await (await this.file)?.close();
+  }
+}
+
+async function openUnnamed(directory: string): Promise<FileHandle> {
+  const path = join(directory, `.falcon-probe-${randomBytes(4).toString('hex')}`);
+  const file = await open(path, 'wx', 0o600);
+  await unlink(path).catch(async (error: unknown) => {
+    await file.close();
+    throw error;
+  });
+  return file;
+}
+
 /** Overwrites one block of a file without a name, so that no crash leaves anything behind. */
 class FileSystemProbe implements Probe {
   private readonly directory: string;
-  private file: FileHandle | null = null;
+  private readonly file = new LazyFile(() => openUnnamed(this.directory));
   private running: Promise<number> | null = null;
 
   constructor(directory: string) {
@@ -35,18 +71,14 @@ class FileSystemProbe implements Probe {
     return (this.running ??= this.write().finally(() => (this.running = null)));
   }
 
-  async close(): Promise<void> {
-    await this.file?.close();
+  close(): Promise<void> {
+    return this.file.close();
   }
 
   private async write(): Promise<number> {
-    if (this.file === null) {
-      const path = join(this.directory, `.falcon-probe-${randomBytes(4).toString('hex')}`);
-      this.file = await open(path, 'wx', 0o600);
-      await unlink(path);
-    }
-    await this.file.write(randomBytes(blockBytes), 0, blockBytes, 0);
-    await this.file.datasync();
+    const file = await this.file.get();
+    await file.write(randomBytes(blockBytes), 0, blockBytes, 0);
+    await file.datasync();
     const { bavail, bsize } = await statfs(this.directory);
     return bavail * bsize;
   }
@@ -57,20 +89,20 @@ class DeviceProbe implements Probe {
   private readonly path: string;
   /** O_DIRECT needs aligned memory, which no Buffer is known to be. */
   private readonly block = new Uint8Array(new WebAssembly.Memory({ initial: 1 }).buffer, 0, blockBytes);
-  private file: FileHandle | null = null;
+  private readonly file = new LazyFile(() => open(this.path, constants.O_RDONLY | constants.O_DIRECT));
 
   constructor(path: string) {
     this.path = path;
   }
 
   async run(): Promise<number> {
-    this.file ??= await open(this.path, constants.O_RDONLY | constants.O_DIRECT);
-    await this.file.read(this.block, 0, blockBytes, 0);
+    const file = await this.file.get();
+    await file.read(this.block, 0, blockBytes, 0);
     return Infinity;
   }
 
-  async close(): Promise<void> {
-    await this.file?.close();
+  close(): Promise<void> {
+    return this.file.close();
   }
 }
 
