@@ -30,6 +30,7 @@ import { diskBuses, mebibyte } from '../../src/lib/disks.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { pump } from '../../src/operations/archive/archive-store.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { openFilesIn } from '../support/open-files.js';
 import { cannotRun, qemuBinary } from './lab.js';
 import { findProcesses } from '../support/processes.js';
 
@@ -176,6 +177,8 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     checks = 0;
     const stalled = sendArchive(source, new PassThrough(), { plan, checkSource: lost });
     await t.rejects(stalled, { code: 'BACKUP_FAILED' }, 'the source is watched while the receiver stalls');
+    const isClosed = (): boolean => !openFilesIn(directory).includes(disks[0]!.path);
+    t.ok(await waitUntil(isClosed, { timeoutMs: 20_000, everyMs: 5 }), 'the disk is closed');
     t.equal(await nodeCount(), ownNodes);
   });
 

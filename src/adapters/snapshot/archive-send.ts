@@ -63,6 +63,8 @@ export async function sendArchive(
       if (one !== null) await sendAttachment(sender, source.disks.length + index, one);
     await sender.end();
   } catch (error) {
+    // A copy that waits for a stalled receiver has a disk open.
+    sender.abort();
     throw asArchiveError(error);
   }
 }

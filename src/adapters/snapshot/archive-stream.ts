@@ -58,6 +58,7 @@ export class BackupSender {
   private readonly digests: AsyncIterator<ChunkDigests> | null;
   private readonly hash = createHash('sha256');
   private onClose = (): void => undefined;
+  private isAborted = false;
 
   /** `digests`: the receiver's answers; null: data is sent as it is. */
   constructor(sink: Writable, digests: AsyncIterator<ChunkDigests> | null = null) {
@@ -105,6 +106,12 @@ export class BackupSender {
     return this.frame(frameTypes.end, 0, 0, this.hash.copy().digest());
   }
 
+  /** Fails the call that waits for the receiver, and all later ones. */
+  abort(): void {
+    this.isAborted = true;
+    this.onClose();
+  }
+
   /** Yields each chunk when it is due, with the receiver's digests; null: it takes no deltas. */
   private async *requested(
     file: number,
@@ -128,7 +135,7 @@ export class BackupSender {
   private async nextDigests(): Promise<Buffer> {
     const next = await new Promise<IteratorResult<ChunkDigests, unknown>>((resolve, reject) => {
       this.onClose = () => reject(receiverGone());
-      if (this.sink.destroyed) this.onClose();
+      if (this.sink.destroyed || this.isAborted) this.onClose();
       this.digests!.next().then(resolve, reject);
     });
     if (next.done === true) throw receiverGone();
@@ -159,7 +166,8 @@ export class BackupSender {
   private write(bytes: Buffer): Promise<void> {
     return new Promise((resolve, reject) => {
       this.onClose = () => reject(receiverGone());
-      this.sink.write(bytes, (error) => (error ? reject(error) : resolve()));
+      if (this.isAborted) this.onClose();
+      else this.sink.write(bytes, (error) => (error ? reject(error) : resolve()));
     });
   }
 }
