@@ -173,9 +173,18 @@ export function inEngine<T>(work: () => T): T {
   }
 }
 
+/** Node.js throws this from the garbage collector, after it has closed the file. No work was interrupted. */
+function isCollectedFile(error: unknown): error is Error {
+  return (
+    error instanceof Error &&
+    error.message.startsWith('A FileHandle object was closed during garbage collection')
+  );
+}
+
 /** Passes each uncaught error of this process to its job, or else to `crash`. */
 export function routeUncaughtErrors(crash: (error: unknown) => never): void {
   const route = (error: unknown): void => {
+    if (isCollectedFile(error)) return process.emitWarning(error);
     const job = context.getStore();
     if (job === undefined) crash(error);
     job.fail(error);
