@@ -18,6 +18,7 @@ import { dirname, join, resolve } from 'node:path';
 import type { Bridge } from '../lib/bridge-port.js';
 import { swtpmProgram } from '../lib/bundled.js';
 import { version } from '../lib/formats.js';
+import { nodeNeeded } from '../lib/node-version.js';
 import { readTrimmed } from '../lib/optional-file.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
@@ -43,6 +44,8 @@ export interface RdmaPort {
 export interface HostFacts {
   readonly kernel: string;
   readonly node: string;
+  /** The oldest major version of Node.js that the host's Falcon runs on. Absent before 0.4.0. */
+  readonly nodeNeeded?: number;
   readonly root: boolean;
   readonly kvm: boolean;
   /** /dev/net/tun can be opened. */
@@ -117,6 +120,7 @@ export function hostFacts(
   return {
     kernel: release(),
     node: process.versions.node,
+    nodeNeeded,
     root: process.geteuid?.() === 0,
     kvm: hasKvm(),
     tun: may(() => accessSync('/dev/net/tun')),

@@ -13,6 +13,7 @@ import { hasGuest } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
+import { requireNodeJs } from '../lib/node-version.js';
 import { routeUncaughtErrors } from '../lib/side-job.js';
 import { startDaemon } from './daemon.js';
 import { exitStatusOf } from './exit-status.js';
@@ -56,6 +57,7 @@ async function main(): Promise<number> {
   }
   if (values.dir === undefined || values.node === undefined)
     throw new FalconError('USAGE', 'needs --dir and --node (see --help)');
+  requireNodeJs();
   const cluster = loadCluster(values.dir);
   useTimeouts(cluster.config);
   const node = nodeNamed(cluster.config, values.node);

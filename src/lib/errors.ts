@@ -265,6 +265,7 @@ export const errorTable = {
 
   // the program itself
   ADDON_MISSING: { severity: 'fatal', exit: x.failure, text: 'the native addon is missing or does not load' },
+  NODEJS_OUTDATED: { severity: 'fatal', exit: x.configuration, text: 'the JavaScript runtime is too old' },
   INVARIANT_BROKEN: { severity: 'fatal', exit: x.failure, text: 'an invariant is broken' },
   INTERNAL: { severity: 'fatal', exit: x.failure, text: 'internal error' },
 } as const satisfies Record<string, ErrorRow>;

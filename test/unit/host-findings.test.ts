@@ -33,6 +33,9 @@ t.test('what is missing, and how much that matters', (t) => {
       .map(({ what, state, remedy }) => (remedy === '' ? 'no remedy' : `${state} ${what}`));
   t.same(troubles({}), []);
   t.same(troubles({ node: '18.19.0' }), ['bad Node']);
+  t.same(troubles({ node: '24.16.0' }), [], 'the package of 0.3.0');
+  t.same(troubles({ node: '24.16.0', nodeNeeded: 26 }), ['bad Node']);
+  t.same(troubles({ node: '26.0.0', nodeNeeded: 26 }), []);
   t.same(troubles({ timeMs: Date.parse('2026-04-29') }), []);
   t.same(troubles({ timeMs: Date.parse('2026-05-02') }), ['warning Node'], 'past its end of life');
   const confinement = { selinuxEnforces: false, apparmorProfiles: [], firewalldPorts: null };

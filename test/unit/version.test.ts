@@ -1,12 +1,13 @@
-/** What `falcon --version` prints, and on which stream. */
+/** What `falcon --version` prints, on which stream, and the version of Node.js that Falcon needs. */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
 
 import { printVersion } from '../../src/cli/version.js';
 import { formats, version } from '../../src/lib/formats.js';
+import { nodeNeeded, requireNodeJs } from '../../src/lib/node-version.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
 
@@ -38,5 +39,14 @@ t.test('the commit is the one that the build recorded', (t) => {
   t.same(printed(root), [version, `commit unknown, ${protocol}`], 'an empty file');
   writeFileSync(join(root, 'dist/commit'), '0a1b2c3d-dirty\n');
   t.same(printed(root), [version, `commit 0a1b2c3d-dirty, ${protocol}`]);
+  t.end();
+});
+
+t.test('a Node.js that is older than package.json asks for is refused', (t) => {
+  const manifest: unknown = JSON.parse(readFileSync(join(repositoryRoot, 'package.json'), 'utf8'));
+  t.has(manifest, { engines: { node: `>=${nodeNeeded}` } });
+  t.throws(() => requireNodeJs(`${nodeNeeded - 1}.99.0`), { code: 'NODEJS_OUTDATED' });
+  t.doesNotThrow(() => requireNodeJs(`${nodeNeeded}.0.0`));
+  t.doesNotThrow(() => requireNodeJs('100.0.0'));
   t.end();
 });

@@ -6,6 +6,7 @@ import { daemonLauncher } from '../../adapters/host/confinement.js';
 import type { Confinement, FirewallZone } from '../../adapters/host/confinement.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { isTpm } from '../../lib/disks.js';
+import { majorOf } from '../../lib/node-version.js';
 import { addressesOf } from '../../paths/pairs.js';
 
 export type Judged = readonly [state: 'good' | 'warning' | 'bad', found: string, remedy?: string];
@@ -21,9 +22,9 @@ export function nodeEndOfLife(major: number): Date {
   return new Date(major % 2 === 0 ? Date.UTC(year + 3, 3, 30) : Date.UTC(year, 5, 1));
 }
 
-export function nodeJs({ node, timeMs }: HostFacts): Judged {
-  const major = Number(node.split('.')[0]);
-  if (!(major >= 20)) return ['bad', node, 'install Node.js 20 or newer'];
+export function nodeJs({ node, nodeNeeded = 20, timeMs }: HostFacts): Judged {
+  const major = majorOf(node);
+  if (!(major >= nodeNeeded)) return ['bad', node, `install Node.js ${nodeNeeded} or newer`];
   const end = nodeEndOfLife(major);
   if (timeMs <= end.getTime()) return ['good', node];
   return [
