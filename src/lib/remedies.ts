@@ -7,7 +7,8 @@ const retried =
 const replace = 'If the other members serve, replace this one with `falcon member replace`.';
 
 export const remedies: Readonly<Record<ErrorCode, string>> = {
-  ADDON_MISSING: 'Reinstall the package, or run `make build` in a checkout.',
+  ADDON_MISSING:
+    'Reinstall the package, or run `make build` in a checkout. After an install with npm, run the script that the error names.',
   ADDRESS_TAKEN:
     'Choose a free address. If the VM itself still runs there, pass `--unchecked` and stop it before `falcon up`.',
   ADMIN_BUSY: 'Retry, and look for a client that keeps connections to `admin.sock` open.',

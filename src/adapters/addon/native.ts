@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { FalconError, messageOf, remoteError } from '../../lib/errors.js';
 import type { Latencies } from '../../lib/latencies.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { quoted } from '../../lib/shell.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 
 export interface NativeEvent {
@@ -358,9 +359,16 @@ export function nativePath(name: string): string {
   return join(process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native'), name);
 }
 
+/** npm 12 installs a package without running its install script. */
+function howToBuild(): string {
+  if (existsSync(join(repositoryRoot, 'Makefile'))) return 'run make build';
+  const script = join(repositoryRoot, 'cluster/build/npm-install');
+  return existsSync(script) ? `run ${quoted(script)}` : 'reinstall the package';
+}
+
 /** Errors: ADDON_MISSING. */
 export function loadAddon(name: string): NativeAddon {
   const file = nativePath(name);
-  if (!existsSync(file)) throw new FalconError('ADDON_MISSING', `no ${file}; run make build`);
+  if (!existsSync(file)) throw new FalconError('ADDON_MISSING', `no ${file}; ${howToBuild()}`);
   return createRequire(import.meta.url)(file) as NativeAddon;
 }

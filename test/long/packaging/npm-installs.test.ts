@@ -44,12 +44,29 @@ void t.test('from the tarball of a clean clone, for all users', options, async (
   await must(clone, 'npm', 'pack', '--pack-destination', folder);
   rmSync(clone, { recursive: true });
   const tarball = readdirSync(folder).find((name) => name.endsWith('.tgz'))!;
-  await must(folder, 'npm', 'install', '--global', '--prefix', join(folder, 'prefix'), `./${tarball}`);
-  await expectFailover(t, join(folder, 'prefix/bin/falcon'));
+  const global = ['--global', '--prefix', join(folder, 'prefix')];
+  await must(folder, 'npm', 'install', ...global, `./${tarball}`);
+  const program = join(folder, 'prefix/bin/falcon');
+  const unbuilt = await runLong(program, ['doctor'], {}, stepMs);
+  t.match(
+    unbuilt.out + unbuilt.err,
+    `run ${folder}/prefix/lib/node_modules/falcon/cluster/build/npm-install`,
+  );
+  await must(folder, 'npm', 'explore', ...global, 'falcon', '--', 'npm', 'run', 'install');
+  await expectFailover(t, program);
 });
 
 void t.test('from a git URL, into a directory', options, async (t) => {
   const folder = temporaryDirectory(t);
-  await must(folder, 'npm', 'install', '--prefix', folder, `git+file://${repositoryRoot}`);
+  await must(
+    folder,
+    'npm',
+    'install',
+    '--prefix',
+    folder,
+    '--allow-git=root',
+    `git+file://${repositoryRoot}`,
+  );
+  await must(folder, 'npm', 'explore', 'falcon', '--', 'npm', 'run', 'install');
   await expectFailover(t, join(folder, 'node_modules/.bin/falcon'));
 });
