@@ -19,9 +19,14 @@ async function must(directory: string, ...command: string[]) {
   if (status !== 0) throw new Error(`${command.join(' ')}: ${out}${err}`);
 }
 
-async function expectFailover(t: Test, program: string) {
+/** npm has skipped the install script, which `build` runs. */
+async function expectFailover(t: Test, program: string, build: () => Promise<void>) {
   const installed = (...args: string[]) => runLong(program, args, {}, stepMs);
   const cluster = await LiveCluster.initBy(installed, t);
+  t.match(await installed('up', cluster.directory), {
+    err: /ADDON_MISSING.*run \S+\/node_modules\/falcon\/cluster\/build\/npm-install/,
+  });
+  await build();
   t.match(await installed('up', cluster.directory), { status: 0 });
   t.match(await installed('health', cluster.directory), { status: 0, out: /^PROTECTED/ });
   const client = await cluster.client(36);
@@ -46,14 +51,9 @@ void t.test('from the tarball of a clean clone, for all users', options, async (
   const tarball = readdirSync(folder).find((name) => name.endsWith('.tgz'))!;
   const global = ['--global', '--prefix', join(folder, 'prefix')];
   await must(folder, 'npm', 'install', ...global, `./${tarball}`);
-  const program = join(folder, 'prefix/bin/falcon');
-  const unbuilt = await runLong(program, ['doctor'], {}, stepMs);
-  t.match(
-    unbuilt.out + unbuilt.err,
-    `run ${folder}/prefix/lib/node_modules/falcon/cluster/build/npm-install`,
+  await expectFailover(t, join(folder, 'prefix/bin/falcon'), () =>
+    must(folder, 'npm', 'explore', ...global, 'falcon', '--', 'npm', 'run', 'install'),
   );
-  await must(folder, 'npm', 'explore', ...global, 'falcon', '--', 'npm', 'run', 'install');
-  await expectFailover(t, program);
 });
 
 void t.test('from a git URL, into a directory', options, async (t) => {
@@ -67,6 +67,7 @@ void t.test('from a git URL, into a directory', options, async (t) => {
     '--allow-git=root',
     `git+file://${repositoryRoot}`,
   );
-  await must(folder, 'npm', 'explore', 'falcon', '--', 'npm', 'run', 'install');
-  await expectFailover(t, join(folder, 'node_modules/.bin/falcon'));
+  await expectFailover(t, join(folder, 'node_modules/.bin/falcon'), () =>
+    must(folder, 'npm', 'explore', 'falcon', '--', 'npm', 'run', 'install'),
+  );
 });
