@@ -1,4 +1,5 @@
 /** The configuration of a Proxmox VE VM, and the state of its TPM. */
+import { hash } from 'node:crypto';
 import t from 'tap';
 
 import { Differences } from '../../src/import/differences.js';
@@ -138,6 +139,11 @@ void t.test('no disk, variable or key is left behind', async (t) => {
 void t.test("a TPM's state survives one damaged slot, and no other file passes for one", async (t) => {
   const file = Buffer.from('0201000a0000' + '00000013' + '000100000003abcdef', 'hex');
   const disk = tpmDiskOf(file, 'state');
+  t.equal(
+    hash('sha256', disk),
+    'b632698f7418b2cf360ada86f8a067d89afbf26d05d5ad45bba582506fb3561c',
+    'as 0.3.0 stores it',
+  );
   t.same(swtpmFileOf(disk.fill(7, 30, 31), 'disk'), file);
   t.throws(() => swtpmFileOf(disk.fill(7, disk.length / 2 + 30), 'disk'), /holds no TPM state/);
   for (const other of [Buffer.alloc(0), Buffer.alloc(4096), file.subarray(0, -1)])
