@@ -44,8 +44,8 @@ export interface RdmaPort {
 export interface HostFacts {
   readonly kernel: string;
   readonly node: string;
-  /** The oldest major version of Node.js that the host's Falcon runs on. Absent before 0.4.0. */
-  readonly nodeNeeded?: number;
+  /** The oldest major version of Node.js that the host's Falcon runs on. */
+  readonly nodeNeeded: number;
   readonly root: boolean;
   readonly kvm: boolean;
   /** /dev/net/tun can be opened. */
@@ -71,29 +71,27 @@ export interface HostFacts {
   readonly forwarding: 'accepted' | 'dropped' | null;
   /** Bridge rules drop frames that match no other rule, regardless of `bridgeFiltered`. */
   readonly bridgeDrops: boolean;
-  /** It drops bridged packets that connection tracking finds invalid. Older releases omit it and the next two. */
-  readonly dropsInvalid?: boolean;
+  /** It drops bridged packets that connection tracking finds invalid. */
+  readonly dropsInvalid: boolean;
   /** Connection tracking accepts a connection whose handshake it has not seen. */
-  readonly picksUpConnections?: boolean;
+  readonly picksUpConnections: boolean;
   /** For how many seconds STP blocks a new port, by the name of each bridge that has STP and an uplink. */
-  readonly stpDelays?: Readonly<Record<string, number>>;
+  readonly stpDelays: Readonly<Record<string, number>>;
   /** Those that are up. */
   readonly rdmaPorts: readonly RdmaPort[];
   /** The MTU in bytes, by the name of the bridge. */
   readonly bridges: Readonly<Record<string, number>>;
-  /** By interface. Older releases omit it. */
-  readonly addresses?: Readonly<Record<string, readonly string[]>>;
+  /** By interface. */
+  readonly addresses: Readonly<Record<string, readonly string[]>>;
   readonly version: string;
-  /** Versions of Debian's QEMU source. `newer` is from this host's apt lists. null: unknown. Older releases omit it. */
-  readonly qemu?: { readonly installed: string; readonly newer: string | null } | null;
-  /** Older releases omit it. */
-  readonly numa?: { readonly nodes: number; readonly balancing: boolean };
-  /** Older releases omit it. */
-  readonly confinement?: Confinement;
-  /** Why QEMU would run without Landlock; null: it is confined. Older releases omit it. */
-  readonly unconfined?: Unconfined | null;
+  /** Versions of Debian's QEMU source. `newer` is from this host's apt lists. null: unknown. */
+  readonly qemu: { readonly installed: string; readonly newer: string | null } | null;
+  readonly numa: { readonly nodes: number; readonly balancing: boolean };
+  readonly confinement: Confinement;
+  /** Why QEMU would run without Landlock; null: it is confined. */
+  readonly unconfined: Unconfined | null;
   /** Its swtpm is the system's, and not the package's. */
-  readonly systemSwtpm?: boolean;
+  readonly systemSwtpm: boolean;
   /** When the facts were collected, in ms since 1970. */
   readonly timeMs: number;
 }
@@ -166,7 +164,7 @@ function may(deed: () => unknown): boolean {
   }
 }
 
-export function numaFacts(): NonNullable<HostFacts['numa']> {
+export function numaFacts(): HostFacts['numa'] {
   const folder = '/sys/devices/system/node';
   const nodes = existsSync(folder) ? readdirSync(folder).filter((name) => /^node\d+$/.test(name)).length : 1;
   return { nodes, balancing: (readTrimmed('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' };

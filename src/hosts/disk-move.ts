@@ -7,7 +7,7 @@ import { dirname } from 'node:path';
 
 import { revokeForMove } from '../adapters/disks/disk-files.js';
 import { existingPart, freeBytes, usedBytes } from '../adapters/host-facts.js';
-import { diskObjection } from '../adapters/shape-needs.js';
+import { diskObjection } from '../adapters/new-devices.js';
 import type { ClusterConfig } from '../api/config/config.js';
 import { diskPlaces, nodeNamed, nodePaths, writeConfig } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
@@ -17,9 +17,9 @@ import { journalOfStopped } from '../api/host/stopped-journal.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formatBytes } from '../lib/units.js';
-import { noNeeds } from './host.js';
 import type { MoveTrial } from './host.js';
 import { freeMiBOf, makeStorageFolder } from './storage.js';
+import { noNeeds } from './trial/needs.js';
 import { tryStart } from './trial/try-start.js';
 
 export class DiskMove {

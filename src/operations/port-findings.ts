@@ -3,8 +3,9 @@ import type { NodeConfig } from '../api/config/config.js';
 import type { Host } from '../hosts/host.js';
 import type { PortProbeStep } from '../hosts/port-probe.js';
 import { asFalconError } from '../lib/errors.js';
-import type { Finding } from '../lib/finding.js';
+import { findingOf, type Finding } from '../lib/finding.js';
 import { listed } from '../lib/names.js';
+import { falconCommand } from '../lib/shell.js';
 import { addressesOf, pathsBetween } from '../paths/pairs.js';
 import type { Path } from '../paths/pairs.js';
 
@@ -19,7 +20,7 @@ interface Tried extends Path {
 
 /**
  * One for each of `nodes`, and one for the fallbacks of each that has some. `subjects`: only the paths from and to these
- * are tried, and the others may be away.
+ * are tried, and a fault of another node's own host is only a warning.
  */
 export async function portFindings(
   hostOf: HostOf,
@@ -39,8 +40,8 @@ export async function portFindings(
   };
   const examine = async (node: Place, listen: (typeof listens)[number]): Promise<Finding[]> => {
     const isSubject = subjects.includes(node.name);
-    if (listen.status === 'rejected') return isSubject ? [untested(node.name, listen.reason)] : [];
-    const unbound = isSubject ? unboundFindings(node, listen.value) : [];
+    if (listen.status === 'rejected') return [untested(node.name, listen.reason, isSubject)];
+    const unbound = unboundFindings(node, listen.value, isSubject);
     const others = able.filter((other) => other !== node && (isSubject || subjects.includes(other.name)));
     if (!isBound(node, node.address) || others.length === 0) return unbound;
     const tried = await Promise.all(
@@ -59,12 +60,17 @@ export async function portFindings(
 }
 
 /** `whys`: for each of its addresses. The replica starts without a fallback. */
-function unboundFindings({ name }: Place, whys: readonly (string | null)[]): Finding[] {
+function unboundFindings(node: Place, whys: readonly (string | null)[], isSubject: boolean): Finding[] {
+  const { name, port } = node;
   const remedy = 'correct the address or the port, or the host';
   return whys.flatMap((why, rank): Finding[] => {
     if (why === null) return [];
-    const [what, state] = rank === 0 ? (['port', 'bad'] as const) : (['fallback', 'warning'] as const);
-    return [{ what: `${what} of ${name}`, state, found: `${name} ${why}`, remedy }];
+    const code = rank === 0 ? 'port' : 'fallback';
+    const more = {
+      what: `${code} of ${name}`,
+      subject: `${name} at ${addressesOf(node)[rank]} port ${port}`,
+    };
+    return [findingOf(code, rank === 0 && isSubject ? 'bad' : 'warning', `${name} ${why}`, remedy, more)];
   });
 }
 
@@ -88,14 +94,10 @@ function preferredFinding({ name, port }: Place, tried: readonly (readonly Tried
     const hasOther = first?.isOptional === true && paths.some(({ why }) => why === null);
     return first === undefined || first.why === null || hasOther ? [] : [first];
   });
-  if (blocked.length > 0) return { what, state: 'bad', ...blockedPaths(name, port, blocked) };
+  if (blocked.length > 0) return findingOf('port', 'bad', ...blockedPaths(what, name, port, blocked));
   const used = new Set(tried.flatMap((paths) => paths.find(({ why }) => why === null)?.to ?? []));
-  return {
-    what,
-    state: 'good',
-    found: `TCP port ${port} of ${listed([...used])} is reachable`,
-    remedy: '',
-  };
+  const found = `TCP port ${port} of ${listed([...used])} is reachable`;
+  return findingOf('port', 'good', found, '', { what, subject: name });
 }
 
 /** None if no other member has a fallback path to it. */
@@ -107,17 +109,21 @@ function fallbackFindings({ name, port }: Place, tried: readonly (readonly Tried
     const noneWorks = paths.every(({ why }) => why !== null);
     return paths.filter(({ why, isOptional }) => why !== null && (noneWorks || !isOptional));
   });
-  if (blocked.length > 0) return [{ what, state: 'warning', ...blockedPaths(name, port, blocked) }];
+  if (blocked.length > 0)
+    return [findingOf('fallback', 'warning', ...blockedPaths(what, name, port, blocked))];
   const sources = fallbacks.flat().flatMap(({ from, why }) => (why === null ? [from] : []));
-  return [{ what, state: 'good', found: `it is reachable from ${listed(sources)}`, remedy: '' }];
+  return [
+    findingOf('fallback', 'good', `it is reachable from ${listed(sources)}`, '', { what, subject: name }),
+  ];
 }
 
 /** A host without a route sends nothing, so no firewall is to blame. */
 function blockedPaths(
+  what: string,
   name: string,
   port: number,
   blocked: readonly Tried[],
-): Pick<Finding, 'found' | 'remedy'> {
+): [found: string, remedy: string, more: { what: string; subject: string }] {
   const unrouted = blocked.filter(({ why }) => why === 'ENETUNREACH');
   const dropped = blocked.filter((path) => !unrouted.includes(path));
   const textOf = (address: string): string => {
@@ -134,20 +140,21 @@ function blockedPaths(
       ? [`check the link, and open the port in the firewalls of ${name} and between the hosts`]
       : []),
   ];
-  return { found: found.join('; '), remedy: remedies.join('; ') };
+  const subject = `${name} at ${blocked.map(({ by, to }) => `${to} port ${port} from ${by}`).join(', ')}`;
+  return [found.join('; '), remedies.join('; '), { what, subject }];
 }
 
-function untested(name: string, error: unknown): Finding {
-  const what = `port of ${name}`;
+/** A member whose host is down must not keep a new one from joining. One whose host refuses the probe is a fault. */
+function untested(name: string, error: unknown, isSubject: boolean): Finding {
   const { code, message } = asFalconError(error);
-  if (code !== 'METHOD_UNKNOWN')
-    return { what, state: 'bad', found: message, remedy: 'see whether ssh reaches it' };
-  return {
-    what,
-    state: 'warning',
-    found: 'not tested: its release has no port test',
-    remedy: `upgrade Falcon on ${name}`,
-  };
+  const remedy = 'see whether ssh reaches it';
+  if (isSubject) return findingOf('port', 'bad', message, remedy, { what: `port of ${name}`, subject: name });
+  const isAway = code === 'HOST_UNREACHABLE' || code === 'DAEMON_TIMEOUT';
+  const found = `the paths from and to ${name} were not tried: ${message}`;
+  const more = { subject: name, canOverride: true };
+  return isAway
+    ? findingOf('peer', 'warning', found, remedy, more)
+    : findingOf('peer', 'bad', found, `see ${falconCommand('help', code)}`, more);
 }
 
 /** What is wrong, in one line; null: nothing. */

@@ -8,6 +8,7 @@ import { parse } from '../../src/api/schema.js';
 import { vmSchema } from '../../src/api/config/vm-config.js';
 import { chooseCpu, requireCpu } from '../../src/operations/create/cpu-choice.js';
 import type { CpuWish } from '../../src/operations/create/cpu-choice.js';
+import { requirePassed } from '../../src/operations/check/verdict.js';
 import { CpuFindings } from '../../src/operations/check/cpu-findings.js';
 import { placeByCpu } from '../../src/operations/fleet/fleet-cpus.js';
 import { MemberCpus } from '../../src/daemon/setup/member-cpus.js';
@@ -47,10 +48,9 @@ const icelake = host(
   ['ssbd', 'md-clear', 'vmx', 'invtsc'],
 );
 const epyc = host('epyc', amd, ['Nehalem-v1', 'Haswell-v4', 'EPYC-v3']);
-const legacy: CpuHost = {
-  name: 'legacy',
-  cpu: () => Promise.resolve(null),
-  offer: () => Promise.resolve(null),
+const mute: CpuHost = {
+  ...host('mute', intel, []),
+  offer: () => Promise.reject(new FalconError('QEMU_FAILED', 'no KVM')),
 };
 
 async function choose(
@@ -93,7 +93,7 @@ void t.test('a new VM gets the best model that all its hosts support', async (t)
   t.equal((await choose([icelake, haswell])).model, 'Haswell-v4,+ssbd');
   t.equal((await choose([epyc])).model, 'EPYC-v3');
   t.same(await choose([icelake], { accelerator: 'tcg' }), { model: null, printed: '' });
-  t.match(await choose([icelake, legacy]), { model: null, printed: /legacy .* Nehalem: .*older Falcon/ });
+  t.match(await choose([icelake, mute]), { model: null, printed: /mute .* Nehalem: no KVM/ });
   t.match(await refusal(choose([icelake, epyc])), /^CPU_MISMATCH.*epyc has CPU vendor AuthenticAMD/);
   t.match(await choose([icelake, epyc], { unchecked: true }), {
     model: 'Haswell-v4',
@@ -178,10 +178,18 @@ void t.test('a hello carries the CPU, and that of an older release has none', (t
 void t.test('doctor and member replace name what a host lacks', async (t) => {
   const findings = new CpuFindings(parse(vmSchema, { kind: 'qemu', ...kvm }, 'vm'));
   t.match(await findings.of('h1', icelake), [{ state: 'good', found: /^Nehalem / }]);
-  t.match(await findings.of('h2', legacy), [{ state: 'warning' }]);
   await findings.of('h3', epyc);
   t.match(findings.compared(), [{ state: 'bad', found: /h3 has CPU vendor/ }]);
   const spec = { ...kvm, cpuModel: 'Icelake-Server-v6' };
+  const join = async (vm: object, to: CpuHost): Promise<void> => {
+    const joining = new CpuFindings(parse(vmSchema, { kind: 'qemu', ...vm }, 'vm'), intel);
+    const reports = [{ node: 'h4', findings: await joining.of('h4', to) }];
+    const quiet = { out: () => undefined, say: () => undefined };
+    requirePassed(reports, { unchecked: true, refusal: 'CHANGE_REFUSED' }, quiet);
+  };
+  t.match(await refusal(join(spec, haswell)), /^CPU_UNSUPPORTED.*on h4: lacks avx512f/);
+  t.match(await refusal(join(kvm, epyc)), /^CPU_MISMATCH/);
+  await t.resolves(join(spec, icelake));
   t.match(await refusal(requireCpu(haswell, spec, null)), /^CPU_UNSUPPORTED.*haswell lacks avx512f/);
   t.match(await refusal(requireCpu(epyc, kvm, intel)), /^CPU_MISMATCH/);
   await t.resolves(requireCpu(icelake, spec, intel));

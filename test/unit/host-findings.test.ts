@@ -18,6 +18,9 @@ const good: HostFacts = {
   ...{ forcesMs: [0.1, 0.2], clockSource: 'tsc', clockSynchronised: true, clockDriftPpm: -12 },
   ...{ bridgeFiltered: false, forwarding: null, bridgeDrops: false, rdmaPorts: [] },
   ...{ bridges: { br0: 1500 }, version: '1.0.0', timeMs: 0 },
+  ...{ nodeNeeded: 20, dropsInvalid: false, picksUpConnections: true, stpDelays: {}, addresses: {} },
+  ...{ qemu: null, numa: { nodes: 1, balancing: false }, unconfined: null, systemSwtpm: false },
+  confinement: { selinuxEnforces: false, apparmorProfiles: [], firewalldPorts: null },
 };
 const config = (fabric: string, vm: object = {}): ReturnType<typeof parseConfig> =>
   parseConfig({
@@ -33,7 +36,6 @@ t.test('what is missing, and how much that matters', (t) => {
       .map(({ what, state, remedy }) => (remedy === '' ? 'no remedy' : `${state} ${what}`));
   t.same(troubles({}), []);
   t.same(troubles({ node: '18.19.0' }), ['bad Node']);
-  t.same(troubles({ node: '24.16.0' }), [], 'the package of 0.3.0');
   t.same(troubles({ node: '24.16.0', nodeNeeded: 26 }), ['bad Node']);
   t.same(troubles({ node: '26.0.0', nodeNeeded: 26 }), []);
   t.same(troubles({ timeMs: Date.parse('2026-04-29') }), []);

@@ -20,12 +20,18 @@ void t.test('a blocked port is named, with the hosts that cannot reach it', asyn
   t.equal(blockedText(findings), 'TCP port 7400 of 10.0.0.2 is blocked for h1 (no answer in 3 s)');
 });
 
-void t.test('a host of an older release is not tested, and tests nobody', async (t) => {
-  const hostOf = (name: string): Pick<Host, 'probePort'> => ({
-    probePort: () =>
-      name === 'h3' ? Promise.reject(new FalconError('METHOD_UNKNOWN', 'port-probe')) : Promise.resolve(null),
-  });
-  t.match(await portFindings(hostOf, nodes), [{ state: 'good' }, { state: 'good' }, { state: 'warning' }]);
+void t.test('a path to a member that cannot be probed is never passed over in silence', async (t) => {
+  const faultsWith = async (code: 'HOST_UNREACHABLE' | 'HOST_RESTRICTED'): Promise<string[]> => {
+    const hostOf = (name: string): Pick<Host, 'probePort'> => ({
+      probePort: () => (name === 'h1' ? Promise.reject(new FalconError(code)) : Promise.resolve(null)),
+    });
+    const findings = await portFindings(hostOf, nodes, ['h3']);
+    return findings.flatMap(({ code, subject, state }) =>
+      state === 'good' ? [] : `${state} ${code} ${subject}`,
+    );
+  };
+  t.strictSame(await faultsWith('HOST_UNREACHABLE'), ['warning peer h1']);
+  t.strictSame(await faultsWith('HOST_RESTRICTED'), ['bad peer h1']);
 });
 
 void t.test('an address that its host lacks is the one cause, and no firewall is blamed', async (t) => {

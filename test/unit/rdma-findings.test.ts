@@ -58,7 +58,6 @@ await t.test('a host that cannot take part is named, and the others are tested',
   for (const [fault, finding] of [
     ['no link', 'bad RDMA port h1: no link'],
     [new FalconError('VERBS_OPEN'), 'bad RDMA port h1: the RDMA device cannot be used'],
-    [new FalconError('METHOD_UNKNOWN'), 'warning RDMA port h1: not tested: its release has no RDMA test'],
   ] as const)
     t.same(await examine({ 'h1 open': fault }), [
       finding,

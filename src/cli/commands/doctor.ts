@@ -1,14 +1,11 @@
 import { hostFacts } from '../../adapters/host-facts.js';
 import type { HostFacts } from '../../adapters/host-facts.js';
-import type { NodeConfig } from '../../api/config/config.js';
-import { isHere } from '../../hosts/launch.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { isLoopback } from '../../hosts/this-machine.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';
-import { examineHere, examineMachines, labelOf } from '../../operations/check/examine.js';
+import { examineHere, examineMachines, labelOf, runsHere } from '../../operations/check/examine.js';
 import { findingsOf } from '../../operations/check/host-findings.js';
 import { readinessFindings } from '../../operations/check/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';
@@ -43,25 +40,16 @@ export const doctor: Command = {
 
 /** Replicas on one machine find much the same, which is listed once. */
 async function findingsHere(cluster: OpenCluster, facts: HostFacts): Promise<Finding[]> {
-  // Without `ssh`, a node may still be another machine's.
-  const nodes = cluster.config.nodes.filter((node) => node.netns !== null || hasAddressOf(node));
-  const all = (await examineHere(cluster, { nodes }, facts)).flatMap((one) => [
-    ...one.findings,
-    ...one.start,
-  ]);
+  const nodes = cluster.config.nodes.filter(runsHere);
+  const all = (await examineHere(cluster, { nodes }, facts)).flatMap(({ findings }) => findings);
   const distinct = new Map(all.map((finding) => [JSON.stringify(finding), finding]));
   return [...distinct.values(), ...readinessFindings(await fetchAll(cluster))];
 }
 
-function hasAddressOf(node: NodeConfig): boolean {
-  return isLoopback(node.address) || isHere({ ...node, ssh: '' });
-}
-
 async function printMachines(cluster: OpenCluster, json: boolean, output: Output): Promise<number> {
-  const examined = await examineMachines(cluster, { nodes: cluster.config.nodes });
-  const reports = examined.map(({ node, findings, start }) => ({ node, findings: [...findings, ...start] }));
+  const reports = await examineMachines(cluster, { nodes: cluster.config.nodes });
   // Under "all", or under the only host that answers.
-  const shared = reports.findLast(({ findings }) => findings.every(({ what }) => what !== 'reach'));
+  const shared = reports.findLast(({ findings }) => findings.every(({ code }) => code !== 'reach'));
   shared?.findings.push(...readinessFindings(await fetchAll(cluster)));
   if (json) output.out(JSON.stringify(reports));
   else

@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
 import { bounds } from '../../lib/bounds.js';
-import type { Finding } from '../../lib/finding.js';
-import { says } from '../../lib/processes.js';
+import { messageOf } from '../../lib/errors.js';
+import { findingOf, type Finding } from '../../lib/finding.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { hostedClusters } from '../unit.js';
 import type { Start } from './start-steps.js';
@@ -29,15 +29,30 @@ export function sandboxOf(unit: string, { config, node }: Pick<Start, 'config' |
   return node.storage === undefined ? settings : [...settings, `ReadWritePaths="-${node.storage}"`];
 }
 
-/** null: the daemon would see what this process sees, or its sandbox cannot be entered. */
+/** The findings of the daemon's steps, after one that names their sandbox. null: the daemon would have none. */
 export async function tryConfined(start: Start): Promise<Finding[] | null> {
   const { netns } = start.node;
+  const subject = netns === null ? `the unit falcond@${start.config.cluster}` : `the namespace ${netns}`;
   try {
-    if (netns === null) return await tryInUnit(start);
-    return existsSync(`/run/netns/${netns}`) ? await tryInNamespace(netns, start) : null;
-  } catch {
-    return null;
+    if (netns !== null && !existsSync(`/run/netns/${netns}`)) return null;
+    const findings = await (netns === null ? tryInUnit(start) : tryInNamespace(netns, start));
+    const where = netns === null ? 'that of its unit' : 'its network namespace';
+    return findings && [findingOf('sandbox', 'good', where), ...findings];
+  } catch (error) {
+    const remedy =
+      netns === null
+        ? 'see the journal for systemd-run, and the drop-ins in systemctl cat'
+        : 'run it as root, or recreate the namespace with falcon down and falcon up';
+    const found = `the start cannot be tried in ${subject}: ${causeOf(error)}`;
+    return [findingOf('sandbox', 'bad', found, remedy, { subject })];
   }
+}
+
+/** The message of a failed program begins with its whole command line. */
+function causeOf(error: unknown): string {
+  const { stderr, code, signal } = error as { stderr?: string; code?: unknown; signal?: string | null };
+  if (stderr === undefined || typeof code === 'string') return messageOf(error);
+  return stderr.trim().split('\n').at(-1) || `it ended with ${signal ?? `status ${String(code)}`}`;
 }
 
 async function tryInNamespace(netns: string, start: Start): Promise<Finding[]> {
@@ -49,10 +64,14 @@ async function tryInNamespace(netns: string, start: Start): Promise<Finding[]> {
 
 /** Files carry the input and the output, since `systemd-run --pipe` needs D-Bus. */
 async function tryInUnit(start: Start): Promise<Finding[] | null> {
-  const isHosted = [hostedClusters, realpathSync(hostedClusters)].includes(dirname(start.directory));
-  if (!isHosted || !existsSync('/run/systemd/system')) return null;
-  const unit = says('systemctl', 'cat', `falcond@${start.config.cluster}.service`);
-  if (unit === null) return null;
+  const hosted = [hostedClusters, ...(existsSync(hostedClusters) ? [realpathSync(hostedClusters)] : [])];
+  if (!hosted.includes(dirname(start.directory)) || !existsSync('/run/systemd/system')) return null;
+  const name = `falcond@${start.config.cluster}.service`;
+  const systemctl = async (...words: string[]): Promise<string> =>
+    (await run('systemctl', [...words, name], { timeout: bounds.hostFactsMs })).stdout;
+  // Without the package's unit, the daemon is started directly.
+  if ((await systemctl('show', '--property=LoadState', '--value')).trim() === 'not-found') return null;
+  const unit = await systemctl('cat');
   const folder = mkdtempSync('/run/falcon-trial-');
   try {
     const [input, output] = [join(folder, 'input'), join(folder, 'output')];

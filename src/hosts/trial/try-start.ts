@@ -7,28 +7,35 @@ import { existingPart, freeBytes, usedBytes } from '../../adapters/host-facts.js
 import { bridgesHere, joinBridges, leaveBridges, trialPortFor } from '../../adapters/host/bridge.js';
 import { parseConfig } from '../../api/config/config.js';
 import { tapsOf } from '../../api/config/taps.js';
-import { disksFolder, nodeNamed } from '../../api/directory/cluster.js';
+import { disksFolder, loadConfig, nodeNamed } from '../../api/directory/cluster.js';
+import { newDevicesOf } from '../../api/directory/next-shape.js';
+import { findDaemon } from '../../api/host/lifecycle.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
-import type { Finding } from '../../lib/finding.js';
+import { findingOf, type Finding, type Judged } from '../../lib/finding.js';
 import { formatBytes } from '../../lib/units.js';
-import type { Needs } from '../host.js';
 import { freeMiBOf } from '../storage.js';
-import { judgeCapacity } from './capacity.js';
-import type { Capacity } from './capacity.js';
+import { guestsBeside, judgeCapacity, type Capacity } from './capacity.js';
+import type { Needs } from './needs.js';
 import { tryConfined } from './sandbox.js';
-import { daemonSteps, runSteps } from './start-steps.js';
-import type { Start, Steps } from './start-steps.js';
+import { daemonSteps, growDisks, runSteps, type Attempt, type Start, type Steps } from './start-steps.js';
 
-/** The unit takes these outside its sandbox, before the daemon starts. */
+/** These run outside the sandbox, as the unit's preparation of a start does. */
 const preparingSteps: Steps = [
   ['storage', measureStorage, 'mount it, and let only root write to it'],
-  ['bridge ports', joinTrialTaps, "create the bridge on the VM's network, or correct its name"],
+  ['disk-images', growDisks, 'choose a smaller size, or move the disk to another file system'],
+  ['bridge-ports', joinTrialTaps, "create the bridge on the VM's network, or correct its name"],
 ];
 
-export async function tryStart(start: Start, needs: Needs): Promise<Finding[]> {
+/** The result always has the finding `sandbox`. */
+export async function tryStart(given: Start, needs: Needs): Promise<Finding[]> {
+  const { directory, config, node, running } = given;
+  const added =
+    needs.addsDevices === true &&
+    newDevicesOf({ directory, config: running ?? loadConfig(directory) }, node.name, config);
+  const start = { ...given, isEmpty: needs.isEmpty ?? false, ...(added && { added }) };
   const prepared = await runSteps(preparingSteps, start);
-  const hasStorage = prepared.some(({ what, state }) => what === 'storage' && state === 'good');
+  const hasStorage = prepared.some(({ code, state }) => code === 'storage' && state === 'good');
   return [
     ...judgeCapacity(start, needs, capacityOf(start, hasStorage)),
     ...prepared,
@@ -39,17 +46,19 @@ export async function tryStart(start: Start, needs: Needs): Promise<Finding[]> {
 /** A step that fails only in the sandbox has another cause than its error suggests. */
 async function tryAsDaemon(start: Start): Promise<Finding[]> {
   const confined = await tryConfined(start);
-  if (confined === null) return runSteps(daemonSteps, start);
+  if (confined === null)
+    return [findingOf('sandbox', 'good', 'none applies'), ...(await runSteps(daemonSteps, start))];
   if (start.node.netns !== null) return confined;
   // QEMU never runs with more rights than the daemon would give it.
-  const failed = confined.filter(({ what, state }) => state === 'bad' && what !== 'machine');
-  const direct = await runSteps(
-    daemonSteps.filter(([step]) => failed.some(({ what }) => what === step)),
-    start,
-  );
+  const failed = confined.filter(({ code, state }) => state === 'bad' && code !== 'machine');
+  const steps = daemonSteps.filter(([step]) => failed.some(({ code }) => code === step));
+  const direct = await runSteps(steps, start);
+  const passesOutside = ({ code, subject }: Finding): boolean =>
+    steps.some(([step]) => step === code) &&
+    !direct.some((one) => one.state === 'bad' && one.code === code && one.subject === subject);
   const remedy = `allow that with systemctl edit falcond@${start.config.cluster}: docs/operating/install.md`;
   return confined.map((finding) =>
-    finding.state === 'bad' && direct.some(({ what, state }) => what === finding.what && state === 'good')
+    finding.state === 'bad' && passesOutside(finding)
       ? { ...finding, found: `the unit's sandbox prevents it: ${finding.found}`, remedy }
       : finding,
   );
@@ -67,25 +76,35 @@ export async function answerTrial(): Promise<void> {
   process.stdout.write(JSON.stringify(findings));
 }
 
-function measureStorage({ node }: Start): string | null {
-  if (node.storage === undefined || !node.vm) return null;
-  return `${node.storage} has ${formatBytes(freeMiBOf(node.storage) * mebibyte)} free`;
+async function measureStorage({ node: { storage, vm } }: Start, attempt: Attempt): Promise<Judged | null> {
+  if (storage === undefined || !vm) return null;
+  let freeMiB = 0;
+  await attempt(storage, () => (freeMiB = freeMiBOf(storage)));
+  return ['good', `${storage} has ${formatBytes(freeMiB * mebibyte)} free`];
 }
 
-function joinTrialTaps({ config, node }: Start): string | null {
+async function joinTrialTaps({ config, node }: Start, attempt: Attempt): Promise<Judged | null> {
   const uplinks = (config.uplinks ?? []).filter((bridge) => bridge !== null);
   const taps = [...tapsOf(config, node), ...uplinks.map((bridge) => ({ bridge, mtu: 1500, learning: true }))];
-  for (const joined of taps) {
-    const tap = `probe${randomBytes(4).toString('hex')}`;
-    // A port with a smaller MTU would lower the bridge's.
-    const { mtu } = bridgesHere().find(({ name }) => name === parsePort(joined.bridge).bridge) ?? joined;
-    try {
-      joinBridges([{ ...joined, bridge: trialPortFor(joined.bridge), tap, mtu }]);
-    } finally {
-      leaveBridges([tap]);
-    }
-  }
-  return taps.length === 0 ? null : `a tap can join ${taps.map(({ bridge }) => bridge).join(', ')}`;
+  for (const joined of taps)
+    await attempt(joined.bridge, () => {
+      const tap = `probe${randomBytes(4).toString('hex')}`;
+      // A port with a smaller MTU would lower the bridge's.
+      const { mtu } = bridgesHere().find(({ name }) => name === parsePort(joined.bridge).bridge) ?? joined;
+      try {
+        joinBridges([{ ...joined, bridge: trialPortFor(joined.bridge), tap, mtu }]);
+      } finally {
+        leaveBridges([tap]);
+      }
+    });
+  return taps.length === 0 ? null : ['good', `a tap can join ${taps.map(({ bridge }) => bridge).join(', ')}`];
+}
+
+function heldBytesOf({ directory, config, node, running, isNew }: Start): number {
+  const { vm } = running ?? config;
+  if (isNew || vm.kind !== 'qemu') return 0;
+  const holders = guestsBeside(config, node).filter(({ name }) => findDaemon(directory, name) !== null);
+  return holders.length * vm.memoryMiB * mebibyte;
 }
 
 function capacityOf(start: Start, hasStorage: boolean): Capacity {
@@ -94,6 +113,7 @@ function capacityOf(start: Start, hasStorage: boolean): Capacity {
   return {
     memoryBytes: totalmem(),
     availableBytes: freemem(),
+    heldBytes: heldBytesOf(start),
     cpus: availableParallelism(),
     diskBytes: isKnown ? freeBytes(existingPart(folder)) + usedBytes(folder) : Infinity,
   };

@@ -2,16 +2,16 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
-import type { Judged } from './platform-findings.js';
+import type { Checks, Judged } from '../../lib/finding.js';
 
 /** Only what is active on the host is listed. Without a node, all bridges that have an uplink are checked. */
-export function bridgeChecks(facts: HostFacts, node: NodeConfig | null): Record<string, Judged> {
+export function bridgeChecks(facts: HostFacts, node: NodeConfig | null): Checks {
   if (node?.vm === false) return {};
   const own = node?.bridges.map((port) => parsePort(port).bridge);
-  const delays = Object.entries(facts.stpDelays ?? {}).filter(([name]) => own?.includes(name) ?? true);
+  const delays = Object.entries(facts.stpDelays).filter(([name]) => own?.includes(name) ?? true);
   return {
-    ...(delays.length > 0 && { 'spanning tree': spanningTree(delays) }),
-    ...(facts.dropsInvalid === true && { conntrack: conntrack(facts) }),
+    ...(delays.length > 0 && { 'spanning-tree': spanningTree(delays) }),
+    ...(facts.dropsInvalid && { conntrack: conntrack(facts) }),
   };
 }
 
@@ -26,7 +26,7 @@ function spanningTree(delays: readonly (readonly [bridge: string, seconds: numbe
 
 function conntrack({ picksUpConnections }: HostFacts): Judged {
   const found = 'the firewall drops invalid packets of bridged connections';
-  if (picksUpConnections !== false) return ['good', `${found}; Falcon clears the VM's stale entries`];
+  if (picksUpConnections) return ['good', `${found}; Falcon clears the VM's stale entries`];
   return [
     'warning',
     `${found}, and tracks only those that began on this host`,

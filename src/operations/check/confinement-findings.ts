@@ -2,7 +2,7 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import type { Unconfined } from '../../adapters/qemu/confinement.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
-import type { Judged } from './platform-findings.js';
+import type { Checks } from '../../lib/finding.js';
 
 const remedies: Readonly<Record<Unconfined['cause'], string>> = {
   kernel:
@@ -12,13 +12,13 @@ const remedies: Readonly<Record<Unconfined['cause'], string>> = {
   program: 'leave vm.qemu unset, or name a binary that cluster/qemu/build has made',
 };
 
-/** Nothing for a host that runs no QEMU, or whose release does not report it. */
+/** Nothing for a host that runs no QEMU. */
 export function qemuConfinementChecks(
   { unconfined }: Pick<HostFacts, 'unconfined'>,
   config: ClusterConfig | null,
   node: NodeConfig | null,
-): Record<string, Judged> {
-  if (unconfined === undefined || node?.vm === false || config?.vm.kind === 'none') return {};
+): Checks {
+  if (node?.vm === false || config?.vm.kind === 'none') return {};
   if (unconfined === null) return { confinement: ['good', 'Landlock'] };
   const found = `QEMU runs unconfined, and can open all that any user can: ${unconfined.detail}`;
   return { confinement: ['warning', found, remedies[unconfined.cause]] };

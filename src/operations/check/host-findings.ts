@@ -4,13 +4,12 @@ import { logBytesOf } from '../../api/config/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
-import type { Finding } from '../../lib/finding.js';
+import { asFindings, findingOf, type Finding, type Judged } from '../../lib/finding.js';
 import { isNewer } from '../../lib/machine-types.js';
 import { formatBytes } from '../../lib/units.js';
 import { bridgeChecks } from './bridge-findings.js';
 import { qemuConfinementChecks } from './confinement-findings.js';
 import { confinementChecks, nodeJs } from './platform-findings.js';
-import type { Judged } from './platform-findings.js';
 
 const notNeeded: Judged = ['good', 'not needed on a witness'];
 
@@ -27,18 +26,18 @@ export function findingsOf(
   node: NodeConfig | null = null,
 ): Finding[] {
   const isWitness = node?.vm === false;
-  const checks: Readonly<Record<string, Judged>> = {
+  return asFindings({
     kernel: isNewer(kernelLeast, facts.kernel)
       ? ['warning', `Linux ${facts.kernel}`, `Falcon is tested with ${kernelLeast} and newer`]
       : ['good', `Linux ${facts.kernel}`],
-    Node: nodeJs(facts),
-    rights: facts.root
+    'node-js': nodeJs(facts),
+    privileges: facts.root
       ? ['good', 'root']
       : ['bad', 'not root', 'run it as root: taps and namespaces are made'],
-    KVM: isWitness ? notNeeded : kvm(facts, config),
-    ...(facts.qemu == null ? {} : { QEMU: qemu(facts.qemu) }),
-    ...(facts.numa === undefined ? {} : { NUMA: numa(facts.numa) }),
-    taps: facts.tun ? ['good', '/dev/net/tun'] : ['bad', 'no /dev/net/tun', 'modprobe tun'],
+    kvm: isWitness ? notNeeded : kvm(facts, config),
+    ...(facts.qemu === null ? {} : { qemu: qemu(facts.qemu) }),
+    numa: numa(facts.numa),
+    tun: facts.tun ? ['good', '/dev/net/tun'] : ['bad', 'no /dev/net/tun', 'modprobe tun'],
     realtime: facts.realtime
       ? ['good', 'permitted']
       : [
@@ -46,28 +45,18 @@ export function findingsOf(
           'not permitted',
           'give the daemon CAP_SYS_NICE: a busy host can cost a replica its leadership',
         ],
-    'locked memory': lockedMemory(facts, config),
-    '/dev/shm': isWitness ? notNeeded : sharedMemory(facts, config),
-    disk: disk(facts, config, node),
-    'forcing to disk': forcing(facts),
+    'locked-memory': lockedMemory(facts, config),
+    'shared-memory': isWitness ? notNeeded : sharedMemory(facts, config),
+    'log-space': disk(facts, config, node),
+    fsync: forcing(facts),
     clock: clock(facts),
-    'bridge firewall': bridge(facts),
+    'bridge-firewall': bridge(facts),
     ...bridgeChecks(facts, node),
     ...qemuConfinementChecks(facts, config, node),
     ...confinementChecks(facts, config, node),
-    RDMA: rdma(facts, config, node),
-    ...(node === null ? {} : { "VM's network": network(facts, config, node) }),
-  };
-  return asFindings(checks);
-}
-
-export function asFindings(checks: Readonly<Record<string, Judged>>): Finding[] {
-  return Object.entries(checks).map(([what, [state, found, remedy = '']]) => ({
-    what,
-    state,
-    found,
-    remedy,
-  }));
+    rdma: rdma(facts, config, node),
+    ...(node === null ? {} : { 'vm-network': network(facts, config, node) }),
+  });
 }
 
 /** All hosts run the VM in the same way. */
@@ -89,7 +78,7 @@ function qemu({ installed, newer }: NonNullable<HostFacts['qemu']>): Judged {
   ];
 }
 
-function numa({ nodes, balancing }: NonNullable<HostFacts['numa']>): Judged {
+function numa({ nodes, balancing }: HostFacts['numa']): Judged {
   if (nodes <= 1) return ['good', 'one node'];
   if (!balancing) return ['good', `${nodes} nodes, automatic balancing is off`];
   return [
@@ -107,7 +96,8 @@ function disk(
 ): Judged {
   const found = `${formatBytes(diskFreeBytes)} free`;
   const log = logBytes(config);
-  if (diskFreeBytes + diskUsedBytes < log) return ['bad', found, `the log keeps up to ${formatBytes(log)}`];
+  if (diskFreeBytes + diskUsedBytes < log)
+    return ['bad', found, `the log keeps up to ${formatBytes(log)}`, { subject: `${log} bytes` }];
   const disks =
     config?.vm.kind === 'qemu' &&
     node?.vm !== false &&
@@ -215,14 +205,12 @@ function network({ bridges }: HostFacts, config: ClusterConfig | null, node: Nod
   const found = wanted.map(
     (name) => `${name} ${bridges[name] === undefined ? 'is missing' : `takes ${bridges[name]} bytes`}`,
   );
-  if (wanted.some((name) => bridges[name] === undefined))
-    return ['bad', found.join(', '), "create the bridge, and add the NIC that is on the VM's network"];
-  if (wanted.some((name) => (bridges[name] ?? 0) < packet))
-    return [
-      'bad',
-      found.join(', '),
-      `ip link set BRIDGE mtu ${packet}, and all that is in it: the VM sends as much`,
-    ];
+  const unusable = wanted.filter((name) => (bridges[name] ?? 0) < packet);
+  const remedy = unusable.some((name) => bridges[name] === undefined)
+    ? "create the bridge, and add the NIC that is on the VM's network"
+    : `ip link set BRIDGE mtu ${packet}, and all that is in it: the VM sends as much`;
+  if (unusable.length > 0)
+    return ['bad', found.join(', '), remedy, { subject: `${unusable.join(', ')}, MTU ${packet}` }];
   return ['good', found.join(', ') || 'its taps are there already'];
 }
 
@@ -261,25 +249,22 @@ export function compareHosts(
   // All were asked between these two moments.
   const apart = Math.max(...clocks) - Math.min(...clocks) - (answeredAtMs - askedAtMs);
   return [
-    {
-      what: 'versions',
-      state: versions.size === 1 ? 'good' : 'warning',
-      found:
-        versions.size === 1
-          ? `all have ${all[0]?.[1].version}`
-          : all.map(([node, { version }]) => `${node} has ${version}`).join(', '),
-      remedy:
-        versions.size === 1 ? '' : 'install the same package everywhere, then falcon restart --outdated',
-    },
-    {
-      what: 'clocks',
-      state: apart < clocksApartMs ? 'good' : 'warning',
-      found: apart < clocksApartMs ? 'agree' : `${(apart / 1000).toFixed(1)} s apart`,
-      remedy:
-        apart < clocksApartMs
-          ? ''
-          : 'install chrony or systemd-timesyncd: only the comparison of logs depends on it',
-    },
+    versions.size === 1
+      ? findingOf('versions', 'good', `all have ${all[0]?.[1].version}`)
+      : findingOf(
+          'versions',
+          'warning',
+          all.map(([node, { version }]) => `${node} has ${version}`).join(', '),
+          'install the same package everywhere, then falcon restart --outdated',
+        ),
+    apart < clocksApartMs
+      ? findingOf('clocks', 'good', 'agree')
+      : findingOf(
+          'clocks',
+          'warning',
+          `${(apart / 1000).toFixed(1)} s apart`,
+          'install chrony or systemd-timesyncd: only the comparison of logs depends on it',
+        ),
   ];
 }
 

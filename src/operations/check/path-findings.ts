@@ -2,7 +2,7 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
-import type { Finding } from '../../lib/finding.js';
+import { findingOf, type Finding } from '../../lib/finding.js';
 
 /** `hosts`: by node, of those that have answered. None if replication shares the VM's network, or has a fallback. */
 export function pathFindings(
@@ -15,15 +15,10 @@ export function pathFindings(
   );
   if (exposed.length === 0) return [];
   const names = exposed.map(({ name }) => name).join(', ');
-  return [
-    {
-      what: 'paths',
-      state: 'warning',
-      found: `replication uses a separate network, without a fallback on ${names}`,
-      remedy:
-        'list an address on another network in nodes[].fallbacks, and run falcon reload: the VM stops if this network fails',
-    },
-  ];
+  const found = `replication uses a separate network, without a fallback on ${names}`;
+  const remedy =
+    'list an address on another network in nodes[].fallbacks, and run falcon reload: the VM stops if this network fails';
+  return [findingOf('paths', 'warning', found, remedy, { subject: names })];
 }
 
 function isSeparate({ netns, address, bridges }: NodeConfig, facts: HostFacts | undefined): boolean {

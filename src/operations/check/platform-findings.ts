@@ -6,10 +6,9 @@ import { daemonLauncher } from '../../adapters/host/confinement.js';
 import type { Confinement, FirewallZone } from '../../adapters/host/confinement.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { isTpm } from '../../lib/disks.js';
+import type { Checks, Judged } from '../../lib/finding.js';
 import { majorOf } from '../../lib/node-version.js';
 import { addressesOf } from '../../paths/pairs.js';
-
-export type Judged = readonly [state: 'good' | 'warning' | 'bad', found: string, remedy?: string];
 
 const firstPort = 7400;
 /** Loopback, and the NAT bridges of libvirt and of containers. */
@@ -22,7 +21,7 @@ export function nodeEndOfLife(major: number): Date {
   return new Date(major % 2 === 0 ? Date.UTC(year + 3, 3, 30) : Date.UTC(year, 5, 1));
 }
 
-export function nodeJs({ node, nodeNeeded = 20, timeMs }: HostFacts): Judged {
+export function nodeJs({ node, nodeNeeded, timeMs }: HostFacts): Judged {
   const major = majorOf(node);
   if (!(major >= nodeNeeded)) return ['bad', node, `install Node.js ${nodeNeeded} or newer`];
   const end = nodeEndOfLife(major);
@@ -39,15 +38,14 @@ export function confinementChecks(
   facts: HostFacts,
   config: ClusterConfig | null,
   node: NodeConfig | null,
-): Record<string, Judged> {
-  const { confinement, systemSwtpm = false } = facts;
-  if (confinement === undefined) return {};
+): Checks {
+  const { confinement, systemSwtpm } = facts;
   const { selinuxEnforces, apparmorProfiles, firewalldPorts } = confinement;
   const needsTpm = config === null || (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm));
   const profiles = apparmorProfiles.filter((name) => name.includes('falcon') || (systemSwtpm && needsTpm));
   return {
-    ...((selinuxEnforces || confinement.selinux !== undefined) && { SELinux: selinux(confinement) }),
-    ...(profiles.length > 0 && { AppArmor: apparmor(profiles) }),
+    ...((selinuxEnforces || confinement.selinux !== undefined) && { selinux: selinux(confinement) }),
+    ...(profiles.length > 0 && { apparmor: apparmor(profiles) }),
     ...(firewalldPorts !== null && { firewalld: firewalld(facts, node) }),
   };
 }
@@ -85,13 +83,13 @@ function apparmor(profiles: readonly string[]): Judged {
 }
 
 /** Only the zones that replication arrives in count. Without a node, any interface with an address may carry it. */
-function firewalld({ confinement, addresses = {} }: HostFacts, node: NodeConfig | null): Judged {
+function firewalld({ confinement, addresses }: HostFacts, node: NodeConfig | null): Judged {
   const port = node?.port ?? firstPort;
   const remedy = (zone: string): string =>
     `firewall-cmd --permanent ${zone}--add-port=7400-7499/tcp && firewall-cmd --reload`;
-  const zones = confinement?.firewalldZones;
+  const zones = confinement.firewalldZones;
   if (zones === undefined)
-    return opens(confinement?.firewalldPorts ?? [], port)
+    return opens(confinement.firewalldPorts ?? [], port)
       ? ['good', `opens TCP port ${port} in some zone`]
       : ['warning', `no active zone lists TCP port ${port}`, remedy('')];
   const isUsed = (device: string, address: string): boolean =>

@@ -7,7 +7,7 @@ import type { RdmaEndpoint } from '../../hosts/rdma-probe.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import type { Finding } from '../../lib/finding.js';
+import { findingOf, type Finding } from '../../lib/finding.js';
 
 type ProbeHost = Pick<Host, 'probeRdma'>;
 
@@ -41,7 +41,7 @@ export async function rdmaFindings(
       ? { ...finding, state: 'good', found: `the witness uses tcp: ${finding.found}`, remedy: '' }
       : finding;
   const findings = opened.flatMap(({ finding }, i) =>
-    subjects.includes(nodes[i]!) ? excused(finding, nodes[i]!) : [],
+    subjects.includes(nodes[i]!) ? excused(finding, nodes[i]!) : untriedPeer(finding, isWitness(nodes[i]!)),
   );
   const ends = opened.flatMap(({ end }) => end ?? []);
   const usable = ends.filter(({ link }) => link.down === '');
@@ -55,25 +55,27 @@ export async function rdmaFindings(
   return findings;
 }
 
+/** A fault of another member's port does not stop the subjects, but their writes to it remain untried. */
+function untriedPeer(finding: Finding, isWitness: boolean): Finding[] {
+  return finding.state === 'bad' && !isWitness ? [{ ...finding, state: 'warning' }] : [];
+}
+
 async function open(name: string, host: ProbeHost): Promise<{ finding: Finding; end?: End }> {
-  const what = `RDMA port ${name}`;
+  const more = { what: `RDMA port ${name}`, subject: name };
   try {
     const end = { name, host, ...(await host.probeRdma({ step: 'open' }))! };
     const { device, port, gid, mtuBytes, down } = end.link;
-    if (down !== '') return { end, finding: { what, state: 'bad', found: down, remedy: portRemedy } };
+    if (down !== '') return { end, finding: findingOf('rdma-port', 'bad', down, portRemedy, more) };
     const found = `${device} port ${port}, ${gid === '' ? 'by LID' : `GID ${gid}`}, MTU ${mtuBytes}`;
-    return { end, finding: { what, state: 'good', found, remedy: '' } };
+    return { end, finding: findingOf('rdma-port', 'good', found, '', more) };
   } catch (error) {
-    const { code, message } = asFalconError(error);
-    if (code !== 'METHOD_UNKNOWN')
-      return { finding: { what, state: 'bad', found: message, remedy: portRemedy } };
-    const found = 'not tested: its release has no RDMA test';
-    return { finding: { what, state: 'warning', found, remedy: `upgrade Falcon on ${name}` } };
+    return { finding: findingOf('rdma-port', 'bad', asFalconError(error).message, portRemedy, more) };
   }
 }
 
 async function testPair(one: End, other: End): Promise<Finding> {
-  const what = `RDMA write ${one.name}, ${other.name}`;
+  const subject = `${one.name}, ${other.name}`;
+  const more = { what: `RDMA write ${subject}`, subject };
   const connection = randomInt(1, 2 ** 47);
   for (const step of ['connect', 'write'] as const) {
     for (const from of [one, other]) {
@@ -82,10 +84,10 @@ async function testPair(one: End, other: End): Promise<Finding> {
         await from.host.probeRdma({ step, peer, connection, descriptor });
       } catch (error) {
         const found = `${from.name} cannot ${step} to ${peer}: ${asFalconError(error).detail}`;
-        return { what, state: 'bad', found, remedy: pathRemedy };
+        return findingOf('rdma-write', 'bad', found, pathRemedy, more);
       }
     }
   }
   const found = `${formatBytes(bounds.rdmaProbeBytes)} written and read back, both ways`;
-  return { what, state: 'good', found, remedy: '' };
+  return findingOf('rdma-write', 'good', found, '', more);
 }

@@ -3,7 +3,7 @@ import { verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
 import { unreadyTexts } from '../../health/faults.js';
 import type { UnreadyCode } from '../../health/faults.js';
-import type { Finding } from '../../lib/finding.js';
+import { findingOf, type Finding } from '../../lib/finding.js';
 import { primaryOf } from '../replicas.js';
 
 export const readinessRemedies: Readonly<Record<UnreadyCode, string>> = {
@@ -33,7 +33,7 @@ export function readinessFindings(rows: readonly StatusRow[]): Finding[] {
   return (primary === null ? [] : verdictOf(primary).members).flatMap(({ node, reason }): Finding[] => {
     if (reason === undefined || reason.code === 'CPU_MISMATCH') return [];
     const found = `${node} is not ready: ${reason.detail}`;
-    return [{ what: 'readiness', state: 'warning', found, remedy: readinessRemedies[reason.code] }];
+    return [findingOf('readiness', 'warning', found, readinessRemedies[reason.code], { subject: node })];
   });
 }
 

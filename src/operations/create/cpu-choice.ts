@@ -78,16 +78,13 @@ export async function bestOf(
 ): Promise<string | null> {
   const offers = await Promise.all(
     hosts.map(async (host) => {
-      let why = 'it has an older Falcon';
       try {
-        const offer = await host.offer(qemu);
-        if (offer !== null) return offer;
+        return await host.offer(qemu);
       } catch (error) {
         const { code, detail } = asFalconError(error);
         if (code !== 'QEMU_FAILED') throw error;
-        why = detail;
+        say(`${host.name} cannot list its CPU models, so the default is Nehalem: ${detail}`);
       }
-      say(`${host.name} cannot list its CPU models, so the default is Nehalem: ${why}`);
       return { models: [], features: [] };
     }),
   );
@@ -103,13 +100,13 @@ async function tryModel(
   const vcpus = new Map<string, Vcpu>();
   for (const [name, report] of reports) {
     if (isVcpu(report)) vcpus.set(name, report);
-    else if (report !== null) problems.push(`${name} ${report.problem}`);
+    else problems.push(`${name} ${report.problem}`);
   }
   return { problems: problems.join('; ') || null, mismatch: mismatchAmong(vcpus) };
 }
 
 /**
- * Checks a host that is to join a VM. `guest`: the vCPU of the running guest; null: it is not known.
+ * Checks a host that a fleet considers for a VM. `guest`: the vCPU of the running guest; null: it is not known.
  * Errors: CPU_UNSUPPORTED, CPU_MISMATCH, HOST_UNREACHABLE.
  */
 export async function requireCpu(host: CpuHost, spec: CpuSpec, guest: Vcpu | null): Promise<void> {

@@ -1,13 +1,9 @@
 /** What `falcon protect` or an import finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
 import { Differences } from '../../import/differences.js';
 import { FalconError } from '../../lib/errors.js';
+import type { Obstacle } from '../../lib/finding.js';
 import { oneLine } from '../../lib/one-line.js';
 import type { Output } from '../output.js';
-
-export interface Obstacle {
-  readonly what: string;
-  readonly remedy: string;
-}
 
 export const byReboot = 'use --reboot';
 

@@ -13,7 +13,8 @@ import type { DomainMachine } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 import type { HostAddress } from '../../lib/typed-values.js';
-import { obstaclesOf, rehearseCluster } from '../check/rehearsal.js';
+import { rehearseCluster } from '../check/rehearsal.js';
+import { obstaclesOf } from '../check/verdict.js';
 import { withOwnBootFiles } from '../create/boot-files.js';
 import { describeCluster, withCpu } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
@@ -186,8 +187,8 @@ async function tryOut(
     const { cpuModel, domain = machine } = qemuVmOf(config);
     const dataBytes = dataBytesOf(plan.disks.map(({ label }) => ({ path: label })));
     // A domain that is shut down first leaves its memory to the replica.
-    const problems = await rehearseCluster({ directory, config }, { memory: !reboots, dataBytes });
-    obstacles.push(...obstaclesOf(problems, spec.unchecked, output));
+    const reports = await rehearseCluster({ directory, config }, () => ({ memory: !reboots, dataBytes }));
+    obstacles.push(...obstaclesOf(reports, spec, output));
     return { ...plan, machine: domain, vm: { ...plan.vm, cpuModel } };
   } catch (error) {
     const { code, detail } = asFalconError(error);

@@ -27,7 +27,7 @@ import { falconCommand, quoted } from '../../lib/shell.js';
 import { definitionOf, storedDefinition } from './definition.js';
 import { machineOf } from './domain-machine.js';
 import { byReboot } from '../create/findings.js';
-import type { Obstacle } from '../create/findings.js';
+import type { Obstacle } from '../../lib/finding.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
 import { fitMachineType } from './host-machine.js';

@@ -14,7 +14,8 @@ import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { isSamePath, pathsBetween } from '../../paths/pairs.js';
-import { obstaclesOf, refuseProblems, rehearseChange } from '../check/rehearsal.js';
+import { rehearseChange } from '../check/rehearsal.js';
+import { requirePassed } from '../check/verdict.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -68,8 +69,8 @@ export async function reloadConfig(
     changes.push({ path: 'secret', reach: 'restart', remark: 'the replicas have another one' });
   }
   const rehearse = async (before: ClusterConfig, restarted: readonly string[]): Promise<void> => {
-    const problems = await rehearseChange({ ...cluster, config: wanted }, before, restarted);
-    refuseProblems(obstaclesOf(problems, false, output), 'CHANGE_REFUSED');
+    const reports = await rehearseChange({ ...cluster, config: wanted }, before, restarted);
+    requirePassed(reports, { refusal: 'CHANGE_REFUSED' }, output);
   };
   if (changes.length === 0) {
     const stopped = replicas.filter(({ running }) => !running).map(({ name }) => name);
@@ -91,9 +92,9 @@ export async function reloadConfig(
       throw new FalconError('CONFIG_INVALID', `${remark}: falcon reload --restart does that`, { path });
   }
   const moves = changes.some(({ path }) => placePath.test(path));
-  if (moves) requireNewPlaces(cluster, earlier, secrets.older);
+  if (moves) requireNewPlaces(cluster, earlier);
   const reroutes = changes.some(({ path }) => path.endsWith('.fallbacks'));
-  if (reroutes) await requirePaths(cluster, secrets.older, moves);
+  if (reroutes && !moves) await requirePaths(cluster);
   const outdated = renews ? runs : rotates ? secrets.outdated : [];
   const due = replicas
     .filter((one, index) => one.running && (outdated.includes(one.name) || needsRestart(one, index)))
@@ -107,7 +108,7 @@ export async function reloadConfig(
   await tellHosts(cluster, wanted);
   if (reroutes && anyRuns && usesNamespaces(wanted))
     await runHostScript(repositoryRoot, 'addresses', cluster.directory);
-  const isFollowed = secrets.older.length === 0 && changes.some(({ path }) => followedPath.test(path));
+  const isFollowed = changes.some(({ path }) => followedPath.test(path));
   if (isFollowed || reroutes) await reloadPeers(cluster);
   if (renews) await renewSecret(cluster);
   if (rotates) await spreadSecret(cluster);
@@ -142,17 +143,8 @@ async function renewSecret(cluster: OpenCluster): Promise<void> {
 }
 
 /** `earlier`: what the replicas run with. Errors: CHANGE_REFUSED. */
-function requireNewPlaces(
-  cluster: OpenCluster,
-  earlier: readonly ClusterConfig[],
-  older: readonly string[],
-): void {
+function requireNewPlaces(cluster: OpenCluster, earlier: readonly ClusterConfig[]): void {
   const { nodes } = cluster.config;
-  if (older.length > 0)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      `upgrade and restart ${older.join(', ')} before you change an address`,
-    );
   const fixed = nodes.find(
     ({ name, netns, address }) =>
       netns !== null &&
@@ -163,19 +155,17 @@ function requireNewPlaces(
 }
 
 /** A new path that does not work is only a warning, since it may be meant for a network that is down now. Errors: CHANGE_REFUSED. */
-async function requirePaths(cluster: OpenCluster, older: readonly string[], moves: boolean): Promise<void> {
+async function requirePaths(cluster: OpenCluster): Promise<void> {
   const { config } = cluster;
-  const refuse = (why: string): never => {
-    throw new FalconError('CHANGE_REFUSED', why);
-  };
-  if (older.length > 0) refuse(`upgrade and restart ${older.join(', ')} before you change a fallback`);
-  if (moves) return;
   for (const { node, peers } of answered(await fetchAll(cluster))) {
     for (const { name, paths = [] } of peers) {
       const working = paths.filter(({ state }) => state === 'active' || state === 'standby');
       const kept = pathsBetween(nodeNamed(config, node), nodeNamed(config, name));
       if (working.length > 0 && !working.some((path) => kept.some((one) => isSamePath(one, path))))
-        refuse(`nothing was changed: it removes the last working path between ${node} and ${name}`);
+        throw new FalconError(
+          'CHANGE_REFUSED',
+          `nothing was changed: it removes the last working path between ${node} and ${name}`,
+        );
     }
   }
 }

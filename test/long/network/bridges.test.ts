@@ -8,7 +8,7 @@ import type { Test } from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
 import type { ClusterSpec } from '../../../src/operations/create/create.js';
-import type { Obstacle } from '../../../src/operations/create/findings.js';
+import type { Obstacle } from '../../../src/lib/finding.js';
 import { inspectLan } from '../../../src/operations/libvirt/inspect-hosts.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { FakeHosts } from '../../support/fake-hosts.js';
