@@ -65,15 +65,15 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   },
   'src/operations': {
     observe: [],
-    hardware: [],
     archive: ['observe'],
     check: ['observe'],
+    hardware: ['check'],
     lifecycle: ['check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
     revert: ['archive', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
-    selftest: ['create', 'lifecycle', 'observe'],
+    selftest: ['check', 'create', 'lifecycle', 'observe'],
     libvirt: ['check', 'create', 'lifecycle', 'members', 'observe'],
   },
   'native/plane': {

@@ -8,7 +8,7 @@ import { portableVm } from '../../src/api/archive/manifest.js';
 import { changesOf } from '../../src/api/config/config-changes.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
-import { needsOf } from '../../src/api/directory/shape-needs.js';
+import { newDevicesOf } from '../../src/api/directory/next-shape.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { addedPaths } from '../../src/api/host/allowed-paths.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
@@ -86,10 +86,14 @@ void t.test('no device moves, and a later disk follows the others', async (t) =>
 void t.test("a new disk never gets a removed one's name, and so its image", async (t) => {
   const replaced = after(own, removeDisk('disk1'), add());
   t.same(describeChanges(qemuVmOf(own), shapeOf(replaced)), ['remove disk disk1', 'add disk disk3 (4 MiB)']);
-  t.match(needsOf({ directory, config: own }, 'h2', shapeOf(replaced), true).disks, {
-    length: 1,
-    0: { name: 'disk3' },
-  });
+  t.match(
+    newDevicesOf({ directory, config: own }, 'h2', withShape({ directory, config: own }, shapeOf(replaced)))
+      .disks,
+    {
+      length: 1,
+      0: { name: 'disk3' },
+    },
+  );
   t.throws(() => after(replaced, add('disk1')), { code: 'CHANGE_REFUSED' });
   t.throws(() => parseConfig(changed(own, 'vm.removedDisks', ['disk1'])), { code: 'CONFIG_INVALID' });
 });

@@ -3,11 +3,11 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { requireNeeds } from '../../src/adapters/shape-needs.js';
+import { requireNewDevices } from '../../src/adapters/new-devices.js';
 import { loadConfig, writeConfig } from '../../src/api/directory/cluster.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
-import { needsOf } from '../../src/api/directory/shape-needs.js';
+import { newDevicesOf } from '../../src/api/directory/next-shape.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
@@ -179,18 +179,12 @@ t.test('a host refuses what it cannot provide, and any data in the place of a ne
   const base = temporaryDirectory(t);
   const place = { directory: base, config: configOf() };
   const check = (edit: ShapeEdit): string =>
-    codeOf(() => requireNeeds('h1', needsOf(place, 'h1', shapeOf(edit(place)), true)));
+    codeOf(() => requireNewDevices('h1', newDevicesOf(place, 'h1', edit(place))));
   const at = (name: string): ShapeEdit => disk({ paths: new Map([['h1', join(base, name)]]) });
   writeFileSync(join(base, 'used'), 'data');
   writeFileSync(join(base, 'empty'), '');
   t.same([disk(), at('new'), at('empty')].map(check), ['OK', 'OK', 'OK']);
-  const refused = [
-    at('used'),
-    at('no/folder'),
-    at('.'),
-    setResources({ memoryMiB: 1024 * 1024, cpus: null }),
-    nic(1, { bridge: null }),
-  ];
+  const refused = [at('used'), at('no/folder'), at('.'), nic(1, { bridge: null })];
   t.same(
     refused.map(check),
     refused.map(() => 'CHANGE_REFUSED'),
@@ -198,9 +192,45 @@ t.test('a host refuses what it cannot provide, and any data in the place of a ne
   t.end();
 });
 
+/** In the place of QEMU: it refuses a machine with three vCPUs. */
+function qemuIn(directory: string): string {
+  const path = join(directory, 'qemu');
+  const refusal = 'case "$*" in *"-smp 3"*) echo "too many vCPUs" >&2; exit 1;; esac';
+  writeFileSync(path, `#!/bin/sh\n${refusal}\necho '{"QMP": {}}'\n`, { mode: 0o755 });
+  return path;
+}
+
+t.test('a change of a stopped VM is rehearsed before it is stored', async (t) => {
+  const directory = temporaryDirectory(t);
+  const config = configOf(undefined, { qemu: qemuIn(directory) });
+  writeConfig(directory, parseConfig({ ...config, guard: { notify: ['/nowhere/page'] } }));
+  const stored = loadConfig(directory);
+  const printed: string[] = [];
+  const output = { out: (line: string) => void printed.push(line), say: () => undefined };
+  writeFileSync(join(directory, 'used'), 'data');
+  const huge = setResources({ memoryMiB: 1024 * 1024, cpus: null });
+  const unchecked = { unchecked: true };
+  for (const [edit, message, options] of [
+    [setResources({ memoryMiB: null, cpus: 3 }), /machine on h1, h2, h3: .*too many vCPUs/, unchecked],
+    [disk({ paths: new Map([['h2', join(directory, 'used')]]) }), /on h2: .*not an empty file/, unchecked],
+    [nic(1, { bridge: null }), /there is no tap/, unchecked],
+    [huge, /memory on h1, h2, h3/, {}],
+  ] as const)
+    await t.rejects(reshapeVm(directory, edit, output, options), { code: 'CHANGE_REFUSED', message });
+  await reshapeVm(directory, huge, output, { ...unchecked, check: true });
+  t.strictSame(printed, ['it would change at the next boot: memory 32 MiB -> 1048576 MiB']);
+  t.strictSame(loadConfig(directory), stored);
+  await reshapeVm(directory, disk(), output);
+  t.equal(
+    qemuVmOf(loadConfig(directory)).disks.length,
+    2,
+    'the missing alert program is no fault of the change',
+  );
+});
+
 t.test('while the cluster is down, a change adds to the one that its members have stored', async (t) => {
   const directory = temporaryDirectory(t);
-  const config = configOf();
+  const config = configOf(undefined, { qemu: qemuIn(directory) });
   writeConfig(directory, config);
   mkdirSync(join(directory, 'h2'));
   const next = shapeOf(after(config, setResources({ memoryMiB: null, cpus: 2 })));

@@ -9,6 +9,7 @@ import {
   parseNodePath,
   parseSize,
 } from '../../lib/typed-values.js';
+import type { Rehearsing } from '../../operations/check/verdict.js';
 import { hotPlug } from '../../operations/hardware/hot-plug.js';
 import { reshapeVm } from '../../operations/hardware/reshape.js';
 import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
@@ -19,9 +20,18 @@ const atNextBoot =
   'The change takes effect when the VM boots next, for whatever reason. Until then falcon status shows it as pending, and\n' +
   'falcon set --cancel drops it.';
 
+const rehearsal = {
+  check: { type: 'boolean', help: 'only rehearse on the hosts' },
+  unchecked: { type: 'boolean', help: 'only warn of what is inferred, such as a lack of memory' },
+} as const;
+
+function rehearsingOf(options: Options): Rehearsing {
+  return { check: options.flag('check'), unchecked: options.flag('unchecked') };
+}
+
 function running(editOf: (options: Options) => ShapeEdit | null): Command['run'] {
   return async (directory, options, output) => {
-    await reshapeVm(directory, editOf(options), output);
+    await reshapeVm(directory, editOf(options), output, rehearsingOf(options));
     return exitCodes.ok;
   };
 }
@@ -33,7 +43,12 @@ const now = {
 
 function adding(editOf: (options: Options) => ShapeEdit): Command['run'] {
   return async (directory, options, output) => {
-    await (options.flag('now') ? hotPlug : reshapeVm)(directory, editOf(options), output);
+    await (options.flag('now') ? hotPlug : reshapeVm)(
+      directory,
+      editOf(options),
+      output,
+      rehearsingOf(options),
+    );
     return exitCodes.ok;
   };
 }
@@ -46,6 +61,7 @@ export const set: Command = {
     memory: { type: 'string', value: 'SIZE', help: "the VM's memory, like 4G" },
     cpus: { type: 'string', value: 'N', help: 'its vCPUs' },
     cancel: { type: 'boolean', help: 'drop all pending changes, also of disks and NICs' },
+    ...rehearsal,
   },
   run: running((options) => {
     const [memory, cpus] = [options.value('memory'), options.value('cpus')];
@@ -74,6 +90,7 @@ export const diskAdd: Command = {
       help: "a new file or an empty block device on that node's host [an image in the node's directory]",
     },
     now,
+    ...rehearsal,
   },
   run: adding((options) =>
     addDisk({
@@ -100,6 +117,7 @@ export const nicAdd: Command = {
     address: { type: 'string', value: 'ADDRESS/BITS', help: 'the address that the guest gives it' },
     model: { type: 'string', choices: nicModels, fallback: 'virtio-net', help: 'the device' },
     now,
+    ...rehearsal,
   },
   run: adding((options) => {
     const [mac, address] = [options.value('mac'), options.value('address')];
@@ -117,6 +135,6 @@ export const nicRemove: Command = {
   name: 'nic remove',
   summary: 'take a NIC from the VM at its next boot',
   about: `No other device moves. The first NIC cannot be removed.\n${atNextBoot}`,
-  options: { mac: { type: 'string', value: 'MAC', help: 'which one' } },
+  options: { mac: { type: 'string', value: 'MAC', help: 'which one' }, ...rehearsal },
   run: running((options) => removeNic(parseMac(options.needed('mac'), '--mac'))),
 };

@@ -1,9 +1,9 @@
-/** The `reshape` request: each member checks its host, then the primary commits the change for the next boot. */
-import { requireNeeds } from '../../adapters/shape-needs.js';
+/** The `reshape` request: each member approves the new disk paths, then the primary commits the change for the next boot. */
+import { requireNewDevices } from '../../adapters/new-devices.js';
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { requireAllowedChange } from '../../api/host/allowed-paths.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { needsOf } from '../../api/directory/shape-needs.js';
+import { newDevicesOf } from '../../api/directory/next-shape.js';
 import { qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { FalconError } from '../../lib/errors.js';
@@ -28,9 +28,9 @@ export async function reshape(
     .every(({ name }, i) => disks[i]?.name === name);
   if (!keepsDisks || shapeOf(next).id !== shape.id)
     throw new FalconError('CHANGE_REFUSED', `it does not fit the devices that ${node} has`);
-  // Here, because the unit's sandbox decides which paths the replica can open.
   if (params.step === 'check') {
-    requireNeeds(node, needsOf(place, node, shape, true));
+    // An approved path is overwritten, so it must be empty whether or not the caller has rehearsed.
+    requireNewDevices(node, newDevicesOf(place, node, next));
     await paths.add(shape);
     return {};
   }

@@ -15,10 +15,11 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { formatDuration } from '../../lib/units.js';
+import type { Rehearsing } from '../check/verdict.js';
 import { findAll, openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, primaryOf } from '../replicas.js';
-import { edited } from './reshape.js';
+import { checkedText, edited, requireShape } from './reshape.js';
 import { findParticipants, untilApplied } from './running-machine.js';
 import { setResources } from './shape-edits.js';
 import type { ShapeEdit } from './shape-edits.js';
@@ -29,7 +30,12 @@ const nextBoot = 'without --now it is added at the next boot';
  * `edit` adds one device. Resolves when the guest has it, which is before the backups are in sync again.
  * Errors: CHANGE_REFUSED, CHANGE_INCOMPLETE, LEADERSHIP_LOST, HOST_UNREACHABLE, DAEMON_UNREACHABLE, those of `edit`.
  */
-export async function hotPlug(directory: string, edit: ShapeEdit, output: Output): Promise<void> {
+export async function hotPlug(
+  directory: string,
+  edit: ShapeEdit,
+  output: Output,
+  rehearsing: Rehearsing = {},
+): Promise<void> {
   const cluster = await openWhereItIs(directory, output);
   const { primary, present, absent } = await findParticipants(cluster);
   const host = cluster.host(primary.node);
@@ -44,6 +50,14 @@ export async function hotPlug(directory: string, edit: ShapeEdit, output: Output
     next: pending && withPending(place, shape, pending),
     base: (pending ?? shapeOf(place.config)).id,
   };
+  for (const one of order.next === null ? [shape] : [shape, order.next])
+    await requireShape(cluster, one, { ...rehearsing, nodes: present, restarts: true }, output);
+  if (rehearsing.check === true) {
+    for (const node of present) await cluster.host(node).checkShape(null);
+    for (const node of absent) output.out(`${node} is unreachable and was not checked`);
+    output.out(costOf(place.config, primary));
+    return output.out(checkedText(describeChanges(before, shape), 'now'));
+  }
   const options = { timeoutMs: boundsOf(place).adminSyncMs };
   for (const node of present) {
     if (!(await cluster.host(node).clearArchive()))

@@ -33,6 +33,17 @@ export function setResources(wanted: {
   };
 }
 
+/** A smaller size changes nothing. */
+export function growDisk(name: string, sizeMiB: number): ShapeEdit {
+  return ({ config }) => {
+    const vm = qemuVmOf(config);
+    const disks = vm.disks.map((disk) =>
+      disk.name === name && disk.sizeMiB < sizeMiB ? { ...disk, sizeMiB } : disk,
+    );
+    return parseConfig({ ...config, vm: { ...vm, disks } });
+  };
+}
+
 export interface NewDisk {
   readonly sizeMiB: number;
   /** null: the first free one of disk0, disk1 and so on; the bus of the last disk. */

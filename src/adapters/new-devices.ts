@@ -1,4 +1,7 @@
-/** Whether this host can run the VM after a change of its shape. It is checked before the change is committed. */
+/**
+ * Whether this host can take a new disk or NIC. The rehearsal reports the objections. The daemon enforces them when it
+ * accepts the device, since the host may have changed after the rehearsal.
+ */
 import {
   accessSync,
   closeSync,
@@ -10,7 +13,6 @@ import {
   statfsSync,
   statSync,
 } from 'node:fs';
-import { totalmem } from 'node:os';
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
@@ -18,35 +20,25 @@ import { whyNoPort } from '../lib/bridge-port.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import type { ShapeNeeds } from '../lib/hardware.js';
+import type { NewDevices } from '../lib/hardware.js';
 import { bridgesHere } from './host/bridge.js';
 import { beginsEmpty, sizeOf } from './disks/disk-files.js';
 import { whyNotCreated } from './disks/missing-image.js';
 
 /** `node`: for messages. Changes nothing. Errors: CHANGE_REFUSED. */
-export function requireNeeds(node: string, needs: ShapeNeeds): void {
+export function requireNewDevices(node: string, { disks, bridges, taps }: NewDevices): void {
   const objection = [
-    memoryObjection(needs),
-    ...needs.disks.map(diskObjection),
-    ...needs.bridges.map((bridge) =>
+    ...disks.map(diskObjection),
+    ...bridges.map((bridge) =>
       whyNoPort(bridgesHere(), bridge) === null ? null : `there is no bridge ${bridge}`,
     ),
-    ...needs.taps.map((tap) =>
-      existsSync(`/sys/class/net/${tap}`) ? null : `there is no tap ${tap}; create it first`,
-    ),
+    ...taps.map(tapObjection),
   ].find((one) => one !== null);
   if (objection !== undefined) throw new FalconError('CHANGE_REFUSED', `${node}: ${objection}`);
 }
 
-function memoryObjection({ sharedDirectory, memoryMiB, moreMemoryMiB }: ShapeNeeds): string | null {
-  if (moreMemoryMiB <= 0) return null;
-  const directory = existsSync(sharedDirectory) ? sharedDirectory : dirname(sharedDirectory);
-  const { bavail, bsize } = statfsSync(directory);
-  const [free, total] = [Math.floor((bavail * bsize) / mebibyte), Math.floor(totalmem() / mebibyte)];
-  if (memoryMiB > total) return `the host has ${total} MiB of memory, and ${memoryMiB} MiB are needed`;
-  return moreMemoryMiB > free
-    ? `${directory} has ${free} MiB free, and ${moreMemoryMiB} MiB more are needed`
-    : null;
+export function tapObjection(tap: string): string | null {
+  return existsSync(`/sys/class/net/${tap}`) ? null : `there is no tap ${tap}; create it first`;
 }
 
 /** The initial sync overwrites a new disk, so it must hold nothing. */
@@ -72,7 +64,7 @@ export function diskObjection(place: DiskPlace): string | null {
 }
 
 /** Tries a sparse file of that size, because a replica does not start without its images. Errors: those of the file system. */
-function sizeObjection({ path, bytes }: DiskPlace): string | null {
+export function sizeObjection({ path, bytes }: DiskPlace): string | null {
   let directory = dirname(path);
   while (!existsSync(directory)) directory = dirname(directory);
   const { bavail, bsize } = statfsSync(directory);
