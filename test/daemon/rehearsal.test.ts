@@ -92,17 +92,21 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
     );
   });
 
-  await t.test('a new VM takes no name that its hosts know', async (t) => {
-    process.env['FALCON_REGISTRY'] = join(base, 'another-operator');
-    const made = await falcon(
-      'init',
-      join(temporaryDirectory(t), 'c'),
-      ...where('10.78.0.1'),
-      '--vm',
-      'none',
-    );
-    t.match(made, { status: 0, out: /^c-2: 1 nodes/ });
-  });
+  await t.test(
+    'new VMs take no name or port that their hosts know, or that another command has',
+    async (t) => {
+      process.env['FALCON_REGISTRY'] = join(base, 'another-operator');
+      const places = [1, 2].map(() => join(temporaryDirectory(t), 'c'));
+      const made = await Promise.all(
+        places.map((one) => falcon('init', one, ...where('10.78.0.1'), '--vm', 'none')),
+      );
+      t.strictSame(made.map(({ status, out }) => `${status} ${out.split(':')[0]}`).sort(), [
+        '0 c-2',
+        '0 c-3',
+      ]);
+      t.strictSame(places.map((one) => loadConfig(one).nodes[0]!.port).sort(), [7401, 7402]);
+    },
+  );
 
   t.match(await falcon('down', directory), { status: 0 });
 });

@@ -45,20 +45,19 @@ t.test("a host knows the name of the operator's directory", (t) => {
   t.end();
 });
 
-t.test('a new VM takes no name that is in use', (t) => {
+t.test('a new VM takes no name that is in use', async (t) => {
   const base = ownRegistry(t);
   makeVm(join(base, 'shop'), 'shop-00000001');
   const quiet = { out: () => undefined, say: () => undefined };
+  const reserve = (name: string) => Promise.resolve(!['wiki', 'wiki-2'].includes(name));
   const nameOf = (directory: string, name: string, isTyped = false) =>
-    freeName({ directory: join(base, directory), name, isTyped, hosted: ['shop-2'] }, quiet);
-  t.equal(nameOf('mail', 'falcon'), 'falcon');
-  t.equal(nameOf('Rehearsal', 'shop'), 'rehearsal', "a backup's name gives way to the directory's");
-  t.equal(nameOf('other/shop', 'falcon'), 'shop-3');
-  t.equal(
-    codeOf(() => nameOf('copy', 'shop', true)),
-    'CLUSTER_EXISTS',
-  );
-  t.end();
+    freeName({ directory: join(base, directory), name, isTyped, hosted: ['shop-2'], reserve }, quiet);
+  t.equal(await nameOf('mail', 'falcon'), 'falcon');
+  t.equal(await nameOf('Rehearsal', 'shop'), 'rehearsal', "a backup's name gives way to the directory's");
+  t.equal(await nameOf('other/shop', 'falcon'), 'shop-3');
+  t.equal(await nameOf('wiki', 'falcon'), 'wiki-3', 'nor one that another command has reserved');
+  for (const name of ['shop', 'wiki'])
+    await t.rejects(nameOf('copy', name, true), { code: 'CLUSTER_EXISTS' });
 });
 
 t.test('a name stands for a directory', async (t) => {

@@ -1,5 +1,5 @@
 /** Creating the manager of a fleet: a cluster without a VM. */
-import { describeCluster, makeCluster, settleCluster } from './create.js';
+import { describeCluster, makeCluster, rehearseEmpty, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
 
@@ -16,5 +16,7 @@ const calm = {
 /** Errors: those of describeCluster and makeCluster. */
 export async function createFleet(directory: string, spec: ClusterSpec, output: Output): Promise<void> {
   const described = await describeCluster({ ...spec, settings: { fleet: true, ...calm } }, null, output);
-  await makeCluster(directory, await settleCluster(directory, described, spec, output), output);
+  const config = await settleCluster(directory, described, spec, output);
+  await rehearseEmpty(directory, config, output);
+  await makeCluster(directory, config, output);
 }

@@ -7,33 +7,34 @@ import { hasKvm, whyItDoesNotBoot } from '../../adapters/qemu/accelerator.js';
 import { realFileSystem } from '../../adapters/file-system.js';
 import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { createHardState } from '../../adapters/hard-state.js';
-import { hasSwtpm } from '../../adapters/qemu/swtpm.js';
 import { bootDirectory, loadCluster, nodePaths, openPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import type { VmConfig } from '../../api/config/vm-config.js';
 import { cpuHostAt, thisCpuHost } from '../../hosts/cpu-host.js';
 import { deliver, handOver, holderThere } from '../../hosts/delivery.js';
-import { noNeeds } from '../../hosts/host.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import { freeMiBOf } from '../../hosts/storage.js';
+import { noNeeds } from '../../hosts/trial/needs.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { hexOf, newSecret } from '../../api/directory/secret.js';
-import { isTpm } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { withSparePorts } from '../../lib/hardware.js';
 import { requirePrivate } from '../../lib/private.js';
+import { reserveOn, reservePort } from './choices.js';
 import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
-import type { Machine, MachinesSpec, Surveyed } from './machines.js';
-import { requireReleases } from './releases.js';
-import { checkStorage, removeFirstDisks } from './storage.js';
+import type { Machine, MachinesSpec } from './machines.js';
+import { removeFirstDisks } from './storage.js';
 import { freeName, withVmName } from './vm-name.js';
-import { obstaclesOf, refuseProblems, rehearseCluster, warnOf } from '../check/rehearsal.js';
+import { rehearseCluster } from '../check/rehearsal.js';
+import { requirePassed } from '../check/verdict.js';
 import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 
-const localPortBase = 7400;
+const firstPort = 7400;
 const defaultPort = 6379;
 
 export interface ClusterSpec extends MachinesSpec {
@@ -68,8 +69,8 @@ export interface ClusterSpec extends MachinesSpec {
 }
 
 /**
- * `guest`: the `vm` section of the configuration; null: no VM. Nothing is copied and the file may still be edited, so the
- * rehearsal only warns. Errors: those of describeCluster, settleCluster and makeCluster.
+ * `guest`: the `vm` section of the configuration; null: no VM. Errors: those of describeCluster, settleCluster,
+ * rehearseEmpty and makeCluster.
  */
 export async function createCluster(
   directory: string,
@@ -79,8 +80,19 @@ export async function createCluster(
 ): Promise<void> {
   const described = await describeCluster({ ...spec, isNameTyped: false }, guest, output, directory);
   const config = await settleCluster(directory, described, spec, output);
-  if (spec.machines.length > 0) warnOf(await rehearseCluster({ directory, config }, noNeeds), output);
+  if (spec.machines.length === 0 && spec.storage !== undefined) freeMiBOf(spec.storage);
+  await rehearseEmpty(directory, config, output);
   await makeCluster(directory, config, output);
+}
+
+/**
+ * For a cluster on machines into which nothing is copied. Its file may still be edited, so only a wrong `--bridge` or
+ * `--storage` stops it. Errors: USAGE.
+ */
+export async function rehearseEmpty(directory: string, config: ClusterConfig, output: Output): Promise<void> {
+  if (!hasMachines({ directory, config })) return;
+  const reports = await rehearseCluster({ directory, config }, () => noNeeds);
+  requirePassed(reports, { refusal: 'USAGE', only: ['bridge-ports', 'storage'] }, output);
 }
 
 export interface Settling {
@@ -112,11 +124,10 @@ export async function requireHosts(
   { unchecked, dataBytes }: { readonly unchecked: boolean; readonly dataBytes: number },
   output: Output,
 ): Promise<void> {
-  const problems = await rehearseCluster(
-    { directory: withoutLinks(directory), config },
-    { memory: false, dataBytes },
-  );
-  refuseProblems(obstaclesOf(problems, unchecked, output), 'REHEARSAL_FAILED');
+  const reports = await rehearseCluster({ directory: withoutLinks(directory), config }, () => ({
+    dataBytes,
+  }));
+  requirePassed(reports, { unchecked, refusal: 'REHEARSAL_FAILED' }, output);
 }
 
 /**
@@ -165,14 +176,22 @@ async function refuseTaken({ vm, nodes }: ClusterConfig, isCheck: boolean, outpu
   const { ssh = null, bridges = [] } = nodes[0] ?? {};
   const [bridge] = bridges;
   if (vm.kind !== 'qemu' || ssh === null || bridge === undefined) return;
-  const mac = await holderThere(ssh, { bridge, address: vm.address });
-  if (mac === null) return;
+  const mac = await holderOn(ssh, bridge, vm.address);
+  if (mac === null || mac === undefined) return;
   if (isCheck && mac === vm.mac)
     return output.say(`warning: the VM still answers for ${vm.address}: stop it first`);
   throw new FalconError(
     'ADDRESS_TAKEN',
     `${mac} answers for ${vm.address} on ${bridge} of ${ssh}; if that is this VM, stop it before falcon up, and pass --unchecked now`,
   );
+}
+
+/** The MAC address that has `address`; null: none; undefined: the host lacks the bridge, which the rehearsal refuses. */
+export function holderOn(ssh: string, bridge: string, address: string): Promise<string | null | undefined> {
+  return holderThere(ssh, { bridge, address }).catch((error: unknown) => {
+    if (asFalconError(error).code !== 'REQUEST_INVALID') throw error;
+    return undefined;
+  });
 }
 
 /** Errors: those of chooseCpu. */
@@ -207,8 +226,8 @@ async function withAccelerator(config: ClusterConfig, output: Output): Promise<C
 }
 
 /**
- * Surveys the machines and returns the configuration. `directory`: null for a cluster that needs no name of its own.
- * Errors: USAGE, CONFIG_INVALID, those of findMachines and freeName.
+ * Surveys the machines, reserves a name and a port on them, and returns the configuration. `directory`: null for a cluster
+ * that needs no name of its own. Errors: USAGE, CONFIG_INVALID, those of findMachines, freeName and reservePort.
  */
 export async function describeCluster(
   spec: ClusterSpec,
@@ -217,8 +236,11 @@ export async function describeCluster(
   directory: string | null = null,
 ): Promise<ClusterConfig> {
   const found = await findMachines(spec, output);
-  const naming = { name: spec.name, isTyped: spec.isNameTyped ?? false, hosted: found.vmNames };
-  const name = directory === null ? spec.name : freeName({ ...naming, directory }, output);
+  const hosts = found.machines.map(({ ssh }) => ssh);
+  const reserve = (value: string): Promise<boolean> => reserveOn(hosts, { kind: 'name', value });
+  const naming = { name: spec.name, isTyped: spec.isNameTyped ?? false, hosted: found.vmNames, reserve };
+  const name = directory === null ? spec.name : await freeName({ ...naming, directory }, output);
+  const port = await reservePort(hosts, firstPort, found.ports);
   for (const line of found.isolated) output.say(`warning: ${line}`);
   const own = found.machines.length > 0;
   const count = own ? found.machines.length : spec.nodes;
@@ -241,7 +263,7 @@ export async function describeCluster(
     ...(spec.uplinks?.some((port) => port !== null) === true && { uplinks: spec.uplinks }),
     // Also with one member: the mode cannot change while the VM runs, and members can.
     output: { release: spec.release ?? (guest !== null ? 'compared' : 'immediate') },
-    nodes: describeNodes(spec, found.machines, id),
+    nodes: describeNodes(spec, found.machines, port, id),
     vm:
       guest !== null
         ? own
@@ -250,9 +272,6 @@ export async function describeCluster(
         : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
     ...spec.settings,
   });
-  requireReleases(config, found);
-  await checkStorage(spec, found.surveys);
-  if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
   const [first] = found.surveys;
   if (
     config.vm.kind === 'qemu' &&
@@ -263,7 +282,7 @@ export async function describeCluster(
     const bridges = first.survey.bridges.join(', ') || 'none';
     output.say(`warning: without --bridge the VM has no network; bridges on ${first.ssh}: ${bridges}`);
   }
-  return spec.addsSparePorts === true && found.hasHotPlug ? withFreeSlots(config) : config;
+  return spec.addsSparePorts === true ? withFreeSlots(config) : config;
 }
 
 /** A domain keeps its own machine. */
@@ -272,17 +291,6 @@ function withFreeSlots(config: ClusterConfig): ClusterConfig {
   if (vm.kind !== 'qemu' || vm.hardware === undefined || vm.domain !== undefined) return config;
   const hardware = withSparePorts(vm.hardware, { nic: vm.moreCards.length + 1, disk: vm.disks.length });
   return parseConfig({ ...config, vm: { ...vm, hardware } });
-}
-
-/** Hosts of an earlier release do not rehearse. Errors: USAGE. */
-function requireSwtpm(hosts: readonly Surveyed[]): void {
-  const lacking = hosts.filter(({ survey }) => survey.swtpm !== true).map(({ ssh }) => ssh);
-  if (hosts.length === 0 && !hasSwtpm()) lacking.push('this machine');
-  if (lacking.length > 0)
-    throw new FalconError(
-      'USAGE',
-      `a TPM needs this release of Falcon and the package swtpm on ${lacking.join(', ')}`,
-    );
 }
 
 /** On a network that others use, too, no two VMs may have the same address, and on a host no two taps the same name. */
@@ -297,22 +305,23 @@ function onMachines(guest: object, kvm: boolean, spec: ClusterSpec, id: string):
   };
 }
 
-function describeNodes(spec: ClusterSpec, machines: readonly Machine[], id: string): object[] {
+function describeNodes(spec: ClusterSpec, machines: readonly Machine[], port: number, id: string): object[] {
   const storage = spec.storage === undefined ? {} : { storage: spec.storage };
-  if (machines.length > 0) return machines.map((machine) => ({ ...machine, ...(machine.vm && storage) }));
+  if (machines.length > 0)
+    return machines.map((machine) => ({ ...machine, port, ...(machine.vm && storage) }));
   return Array.from({ length: spec.nodes }, (_, i) => ({ ...describeNode(spec, id, i + 1), ...storage }));
 }
 
 function describeNode({ namespaces, fabric, uplinks }: ClusterSpec, id: string, number: number): object {
   const name = `h${number}`;
-  if (!namespaces) return { name, address: '127.0.0.1', port: localPortBase + number };
+  if (!namespaces) return { name, address: '127.0.0.1', port: firstPort + number };
   // On the VM's LAN. Shared memory needs no second path, and on a real network these addresses may be taken.
   const fallbacks = (fabric ?? 'shm') === 'shm' || uplinks?.[0] != null ? undefined : [`10.77.254.${number}`];
   return {
     name,
     address: `10.77.0.${number}`,
     fallbacks,
-    port: localPortBase,
+    port: firstPort,
     netns: `falcon-${id}-${name}`,
   };
 }

@@ -1,27 +1,25 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
-import { sparePortProtocol } from '../../api/admin/protection.js';
 import { clusterSizes } from '../../api/config/config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
-import { routeFrom, surveyHost, surveyStorage } from '../../hosts/delivery.js';
+import { routeFrom, surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
 import { isLoopback } from '../../hosts/this-machine.js';
 import { hostedClusters } from '../../hosts/unit.js';
-import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
+import { parsePort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
-import { addressesOf, pathsProtocol } from '../../paths/pairs.js';
+import { addressesOf } from '../../paths/pairs.js';
 import type { Output } from '../output.js';
-import { requireReleases } from './releases.js';
+import { reservePort } from './choices.js';
 
-/** A node of the configuration. */
+/** A node of the configuration, without its port. */
 export interface Machine {
   readonly name: string;
   readonly address: string;
   readonly fallbacks?: readonly string[];
-  readonly port: number;
   readonly ssh: string;
   readonly bridges: readonly string[];
   /** false: a witness. */
@@ -45,12 +43,8 @@ export interface Found {
   readonly surveys: readonly Surveyed[];
   /** A sentence for each bridge that does not join the hosts. */
   readonly isolated: readonly string[];
-  /** Those with a release before 0.2.0, witnesses included. */
-  readonly older: readonly string[];
-  /** Those with a release before 0.3.0. */
-  readonly outdated: readonly string[];
-  /** All of them run a release that knows root ports with hot-plug. */
-  readonly hasHotPlug: boolean;
+  /** Of the replicas that are stored on one of them. */
+  readonly ports: readonly number[];
   /** Of the VMs that have a member on one of them. */
   readonly vmNames: readonly string[];
 }
@@ -61,8 +55,6 @@ export interface Surveyed {
   readonly address: string | null;
   readonly survey: HostSurvey;
 }
-
-const firstPort = 7400;
 
 /** Those that run a guest come first. Errors: USAGE, HOST_UNREACHABLE, VERSION_MISMATCH. */
 export async function findMachines(wanted: MachinesSpec, output: Output): Promise<Found> {
@@ -75,20 +67,13 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
     reached.map((one) => withLanAddress(one, peersOf(one, reached), output)),
   );
   const guests = surveyed.slice(0, given.length);
-  for (const one of guests) {
-    checkBridges(one, bridges);
+  for (const one of guests)
     if (one.survey.kvmTrouble !== null) output.say(`${one.ssh}: ${one.survey.kvmTrouble}`);
-  }
-  const taken = new Set(surveyed.flatMap(({ survey: found }) => found.ports));
-  let port = firstPort;
-  while (taken.has(port)) port++;
   const names = nodeNamesOf(wanted);
-  const allKnowPaths = surveyed.every(knowsPaths);
   const machines = surveyed.map((one, i): Machine => ({
     name: names[i]!,
     address: addressOf(one),
-    ...(allKnowPaths && fallbackOf(one, addressOf(one), surveyed)),
-    port,
+    ...fallbackOf(one, addressOf(one), surveyed),
     ssh: one.ssh,
     bridges: i < given.length ? bridges : [],
     vm: i < given.length,
@@ -96,11 +81,9 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   const kvm =
     machines.length > 0 && guests.every(({ survey: found }) => found.kvm && found.kvmTrouble === null);
   const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
-  const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
-  const outdated = surveyed.filter((one) => !knowsPaths(one)).map(({ ssh }) => ssh);
+  const ports = surveyed.flatMap(({ survey: found }) => found.ports);
   const vmNames = surveyed.flatMap(({ survey: found }) => found.vmNames ?? []);
-  const hasHotPlug = surveyed.every((one) => one.survey.formats.protocol.newest >= sparePortProtocol);
-  return { machines, kvm, surveys: guests, isolated, older, outdated, hasHotPlug, vmNames };
+  return { machines, kvm, surveys: guests, isolated, ports, vmNames };
 }
 
 /** Errors: CONFIG_INVALID. */
@@ -134,14 +117,6 @@ async function withLanAddress(one: Surveyed, peers: readonly string[], output?: 
   return one;
 }
 
-/** Errors: USAGE. */
-function checkBridges({ ssh, survey: { bridges, networks } }: Surveyed, wanted: readonly string[]): void {
-  for (const port of wanted) {
-    const why = whyNoPort(networks ?? bridges.map((name) => ({ name, kind: 'plain' })), port);
-    if (why !== null) throw new FalconError('USAGE', `${ssh} ${why}`);
-  }
-}
-
 /** A failover would put the VM on another network of the same name. */
 function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: readonly string[]): string[] {
   const names = wanted.map((port) => parsePort(port).bridge);
@@ -151,37 +126,29 @@ function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: r
 }
 
 /**
- * The machine `host` in the place of a node's, and the node's port there: the one that it has, unless that is taken. Errors: those of findMachines,
- * CLUSTER_EXISTS if it has a part of the cluster already.
+ * The machine `host` in the place of a node's, and the node's port there: the one that it has, unless that is taken. The port is
+ * reserved. Errors: those of findMachines and reservePort, CLUSTER_EXISTS if it has a part of the cluster already.
  */
 export async function findReplacement(
   config: ClusterConfig,
-  { port, bridges, ssh: sshBefore, address: addressBefore, storage, vm }: NodeConfig,
+  { port, ssh: sshBefore, address: addressBefore }: NodeConfig,
   host: string,
-): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks' | 'port'>> {
+): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks'> & { readonly port: number }> {
   const { cluster, nodes } = config;
   const peers = nodes.flatMap((node) => (node.ssh === sshBefore ? [] : addressesOf(node).toReversed()));
   const found = await withLanAddress(await survey(host), peers);
-  requireReleases(config, { older: [], outdated: knowsPaths(found) ? [] : [found.ssh] });
-  // A cluster without any may have members of a release that knows none.
+  // A cluster without fallbacks keeps to its one network.
   const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
   const { ssh, survey: there } = found;
-  checkBridges(found, bridges);
-  if (vm && storage !== undefined) await surveyStorage(ssh, storage);
   if (there.clusters.includes(cluster))
     throw new FalconError(
       'CLUSTER_EXISTS',
       `${join(hostedClusters, cluster)} on ${ssh}; rename it if it is of no use`,
     );
-  let free = port;
-  while (there.ports.includes(free)) free++;
+  const free = await reservePort([ssh], port, there.ports);
   // The address at which ssh reaches a reinstalled host need not be on the replication network.
   const address = ssh === sshBefore ? (found.address ?? addressBefore) : addressOf(found);
-  return { ssh, address, port: free, ...(hasFallbacks && knowsPaths(found) && fallbackOf(found, address)) };
-}
-
-function knowsPaths({ survey: { formats } }: Surveyed): boolean {
-  return formats.protocol.newest >= pathsProtocol;
+  return { ssh, address, port: free, ...(hasFallbacks && fallbackOf(found, address)) };
 }
 
 /** A name of the machine on which this runs often means this one alone. */

@@ -6,22 +6,12 @@ import { usedBytes } from '../../adapters/host-facts.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { diskPlaces, disksFolder } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { surveyStorage } from '../../hosts/delivery.js';
 import { isHere } from '../../hosts/launch.js';
-import { freeMiBOf } from '../../hosts/storage.js';
 import type { DiskPlace } from '../../lib/disks.js';
-import type { Surveyed } from './machines.js';
 
 interface WithStorage {
   /** A directory that every host with a guest has. Absent: the disks are in the nodes' directories. */
   readonly storage?: string | undefined;
-}
-
-/** Errors: those of surveyStorage and freeMiBOf. */
-export async function checkStorage({ storage }: WithStorage, hosts: readonly Surveyed[]): Promise<void> {
-  if (storage === undefined) return;
-  if (hosts.length === 0) freeMiBOf(storage);
-  await Promise.all(hosts.map(({ ssh }) => surveyStorage(ssh, storage)));
 }
 
 /** Where this machine writes the first node's disks. Those of another machine wait in the node's directory to be sent. */

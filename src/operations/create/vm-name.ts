@@ -9,6 +9,8 @@ import type { Output } from '../output.js';
 
 const idChars = '-01234567'.length;
 const nameMaxChars = 20;
+/** Of the names that only other commands have reserved. */
+const namesTriedMax = 50;
 
 /** What is left of `text` as the first part of a cluster's name. */
 export function clusterNameOf(text: string): string {
@@ -27,25 +29,38 @@ export interface Naming {
   readonly isTyped: boolean;
   /** Of the VMs on its hosts. */
   readonly hosted: readonly string[];
+  /** Reserves a name on its hosts; false: it is taken there. */
+  readonly reserve: (name: string) => Promise<boolean>;
 }
 
 /**
  * Returns the first part of the cluster's name. A name in use gives way to the directory's, with a number if needed.
- * Errors: CLUSTER_EXISTS for a typed name that is in use.
+ * Errors: CLUSTER_EXISTS for a typed name that is in use, USAGE, those of `reserve`.
  */
-export function freeName({ directory, name, isTyped, hosted }: Naming, { say }: Output): string {
+export async function freeName(
+  { directory, name, isTyped, hosted, reserve }: Naming,
+  { say }: Output,
+): Promise<string> {
   const own = basename(resolve(directory));
   const wanted = name === unnamed ? own : name;
   // A directory that is in use has an error of its own.
   const known = knownVms().filter((vm) => vm.directory !== resolve(directory));
   const taken = new Set([...known.map((vm) => vm.name), ...hosted]);
-  if (!taken.has(wanted)) return name;
+  const isFree = async (one: string): Promise<boolean> => !taken.has(one) && (await reserve(one));
+  if (await isFree(wanted)) return name;
   const holder = known.find((vm) => vm.name === wanted)?.directory;
   const text = `${wanted} is the name of ${holder === undefined ? 'a VM on these hosts' : `the VM in ${holder}`}`;
   if (isTyped && name !== unnamed) throw new FalconError('CLUSTER_EXISTS', `${text}; pass another --name`);
   const stem = clusterNameOf(own);
   let free = stem;
-  for (let number = 2; taken.has(free) || free === unnamed; number++) free = `${stem}-${number}`;
+  for (let number = 2; free === unnamed || !(await isFree(free)); number++) {
+    if (number > taken.size + namesTriedMax)
+      throw new FalconError(
+        'USAGE',
+        `no name like ${stem} is free on these hosts; are two of them one machine?`,
+      );
+    free = `${stem}-${number}`;
+  }
   say(`${text}, so this one is called ${free}`);
   return free;
 }

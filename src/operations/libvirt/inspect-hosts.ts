@@ -2,15 +2,14 @@
 import { vlansOf } from '../../adapters/host/bridge.js';
 import { attributeOf, childrenOf, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
-import { holderThere } from '../../hosts/delivery.js';
 import { isHere } from '../../hosts/launch.js';
 import { ownAddressAt } from '../../hosts/ssh.js';
 import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
-import type { ClusterSpec } from '../create/create.js';
+import type { Obstacle } from '../../lib/finding.js';
+import { holderOn, type ClusterSpec } from '../create/create.js';
 import { findMachines } from '../create/machines.js';
 import type { Output } from '../output.js';
-import type { Obstacle } from '../create/findings.js';
 import { nameOf } from './fit-domain.js';
 
 export interface Hosts {
@@ -93,9 +92,9 @@ export async function inspectLan(
 ): Promise<void> {
   const [bridge] = spec.bridges;
   if (bridge === undefined || spec.unchecked) return;
-  const holders = await Promise.all(guests.map((ssh) => holderThere(ssh, { bridge, address })));
+  const holders = await Promise.all(guests.map((ssh) => holderOn(ssh, bridge, address)));
   const apart = guests.filter((_, index) => holders[index] === null);
-  if (apart.length > 0 && apart.length < guests.length)
+  if (apart.length > 0 && holders.some((mac) => typeof mac === 'string'))
     obstacles.push({
       what: `the guest does not answer on ${bridge} of ${apart.join(', ')}, so clients would lose it in a failover`,
       remedy: anotherBridge,
