@@ -32,7 +32,16 @@ void t.test(
     t.match(await falcon('down', directory, '--node', 'h3'), { status: 0 });
     rmSync(on('h3'), { recursive: true });
 
-    t.match(await falcon('member', 'replace', directory, '--node', 'h3'), {
+    const replace = (...more: string[]) => falcon('member', 'replace', directory, '--node', 'h3', ...more);
+    t.match(await replace('--address', '10.78.0.33', '--unchecked'), {
+      status: 8,
+      err: /CHANGE_REFUSED: .*h3 has no address 10.78.0.33/,
+    });
+    t.match(await replace('--check'), { status: 0, out: /h3 can be replaced/ });
+    for (const copy of [directory, on('h1'), on('h2')])
+      t.match(loadConfig(copy).nodes[2], { address: '10.78.0.3', incarnation: 1 });
+
+    t.match(await replace(), {
       status: 0,
       err: /differs in guard\.notify/,
     });

@@ -94,14 +94,15 @@ t.test('a backup replica is synced before it is read, and not after', async (t) 
   );
 });
 
-t.test('the primary judges a replacement, and learns which older members are told', async (t) => {
+t.test('the primary judges a replacement', async (t) => {
   const member = { node: 'h3', address: '10.0.0.9', incarnation: 2, ssh: null };
   const cluster = scriptedCluster({});
-  const [primary, backup] = rowsOf({ legacy: ['h2'] });
-  await commitReplacement(cluster, { primary: primary!, backups: [backup!] }, member);
-  t.same(cluster.params, [{ ...member, alsoTells: ['h2'] }], 'though h3 still counts as connected');
-  const minority = { primary: rowsOf({ legacy: ['h1'] })[0]!, backups: [] };
-  await t.rejects(commitReplacement(cluster, minority, member), { code: 'MEMBER_REFUSED' });
+  await commitReplacement(cluster, rowsOf({})[0]!, member);
+  t.strictSame(
+    [cluster.requests, cluster.params],
+    [['h1 member'], [member]],
+    'though h3 still counts as connected',
+  );
 });
 
 t.test('a request that waits says for what', async (t) => {

@@ -2,13 +2,12 @@
 import type { AdminParams, AdminResult } from '../../api/admin/admin-requests.js';
 import { replacedConfig } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { nameOf, nodesById } from '../../api/config/membership.js';
+import { nodesById } from '../../api/config/membership.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import type { MemberHost } from '../../guest/record.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
 import { demandDone } from '../state/cluster-record.js';
 import type { RunningConfig } from '../state/running-config.js';
 
@@ -16,7 +15,6 @@ export interface ReplacePorts {
   readonly running: RunningConfig;
   readonly node: NodeConfig;
   readonly engine: ReplicaEngine;
-  speaks(member: number): number;
 }
 
 /** Errors: USAGE, MEMBER_REFUSED, LEADERSHIP_LOST. */
@@ -25,7 +23,7 @@ export async function replaceMember(
   params: AdminParams<'member'>,
 ): Promise<AdminResult<'member'>> {
   const { running, engine } = ports;
-  const { node: name, address, fallbacks, port, incarnation, ssh, alsoTells } = params;
+  const { node: name, address, fallbacks, port, incarnation, ssh } = params;
   if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
   // The lost member's report counts until that change is complete.
   if (engine.safety.state.next !== null)
@@ -36,24 +34,11 @@ export async function replaceMember(
   );
   const node = nodes.findIndex((candidate) => candidate?.name === name);
   const host: MemberHost = { ...place, node, port: nodes[node]!.port };
-  if (engine.role === 'primary') {
-    // The previous release's command notifies every member that it reaches.
-    const told = (member: number): boolean =>
-      alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isReachable(member);
-    const vouched = [...nodes.keys()].filter(
-      (member) => ports.speaks(member) < verdictProtocol && told(member),
-    );
-    await commit(engine, name, host, vouched);
-  } else await learn(ports, host);
+  await (engine.role === 'primary' ? commit(engine, name, host) : learn(ports, host));
   return { node: name, incarnation };
 }
 
-async function commit(
-  engine: ReplicaEngine,
-  name: string,
-  host: MemberHost,
-  vouched: readonly number[],
-): Promise<void> {
+async function commit(engine: ReplicaEngine, name: string, host: MemberHost): Promise<void> {
   const { roster, record, admin } = engine.vm;
   if (!(await soon(() => !roster.isReachable(host.node))))
     throw new FalconError(
@@ -65,13 +50,11 @@ async function commit(
       'MEMBER_REFUSED',
       'too few of the other members have recorded whose disks are the newest; try again in some seconds',
     );
-  demandDone(await record.commit({ hosts: [host] }, engine.core.status.view, vouched), 'MEMBER_REFUSED');
+  demandDone(await record.commit({ hosts: [host] }, engine.core.status.view), 'MEMBER_REFUSED');
 }
 
 async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
   const { engine, running } = ports;
-  // Such a primary writes no entry: the request is all that there is.
-  if (engine.primary !== null && ports.speaks(engine.primary) < verdictProtocol) engine.vm.record.adopt(host);
   const incarnation = (): number => nodesById(running.current)[host.node]?.incarnation ?? 0;
   const isStored = (): boolean => incarnation() >= host.incarnation;
   const isLogged = (): boolean =>

@@ -7,15 +7,9 @@ import { nodeSchema } from '../../api/config/cluster-config.js';
 import { nodeNamed, nodePaths, writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { findDaemon, runHostScript } from '../../api/host/lifecycle.js';
-import {
-  membershipProtocol,
-  usualStorage,
-  withLearner,
-  withMembership,
-} from '../../api/config/membership.js';
+import { usualStorage, withLearner, withMembership } from '../../api/config/membership.js';
 import { parse } from '../../api/schema.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
-import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { deliver, handOver, surveyHost } from '../../hosts/delivery.js';
 import { putStorageAside } from '../../hosts/storage.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
@@ -23,8 +17,8 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { repositoryRoot } from '../../lib/root.js';
-import { obstaclesOf, refuseProblems, rehearseMember } from '../check/rehearsal.js';
-import { requireCpu } from '../create/cpu-choice.js';
+import { rehearseMember } from '../check/rehearsal.js';
+import { requirePassed, type Rehearsing } from '../check/verdict.js';
 import { findReplacement, nodeNames } from '../create/machines.js';
 import { putAside } from '../lifecycle/retire.js';
 import { changeMembers, noteMembership, runningPrimary, sayProtection } from './membership.js';
@@ -34,16 +28,12 @@ import type { Output } from '../output.js';
 import { fetchElected } from '../replicas.js';
 import { waitForReplica } from '../lifecycle/waiting.js';
 
-export interface AddParams {
+export interface AddParams extends Rehearsing {
   /** null: the machine's own name, or the first free one of h1, h2 and so on. */
   readonly node: string | null;
   /** The machine as `HOST[=ADDRESS]`; null: the cluster lives on this one. */
   readonly host: string | null;
   readonly witness: boolean;
-  /** Only rehearses. */
-  readonly check?: boolean;
-  /** The rehearsal's estimates are only warnings. */
-  readonly unchecked?: boolean;
 }
 
 /**
@@ -64,8 +54,13 @@ export async function addMember(
   const admitted = resumed(known, params);
   const node = admitted ?? (await newNode(looked.place, known, primary, params));
   if (admitted === undefined) {
-    const problems = await rehearseMember(looked.place, withLearner(known, node), node.name);
-    refuseProblems(obstaclesOf(problems, params.unchecked ?? false, output), 'CHANGE_REFUSED');
+    const reports = await rehearseMember(
+      looked.place,
+      withLearner(known, node),
+      node.name,
+      primary.cpu ?? null,
+    );
+    requirePassed(reports, { ...params, refusal: 'CHANGE_REFUSED' }, output);
   }
   interrupt.check();
   if (params.check === true) {
@@ -133,22 +128,9 @@ async function newNode(
       ? localPlace(known, model, name)
       : await findReplacement(known, { ...model, ...common }, host);
   const made = parse(nodeSchema, { ...common, ...where }, 'node');
-  if (made.ssh !== null) await requireRelease(made.ssh);
-  if (made.ssh !== null && made.vm && known.vm.kind === 'qemu')
-    await requireCpu(cpuHostAt(made.ssh), known.vm, primary.cpu ?? null);
   if (findDaemon(place.directory, name) !== null)
     throw new FalconError('ALREADY_RUNNING', `a former ${name} still runs: falcon member remove stops it`);
   return made;
-}
-
-/** Errors: VERSION_MISMATCH, HOST_UNREACHABLE. */
-async function requireRelease(ssh: string): Promise<void> {
-  const { formats, version } = await surveyHost(ssh);
-  if (formats.protocol.newest < membershipProtocol)
-    throw new FalconError(
-      'VERSION_MISMATCH',
-      `${ssh} has ${version}, which cannot join a cluster; upgrade it`,
-    );
 }
 
 function freeName({ nodes }: ClusterConfig, host: string | null): string {

@@ -8,7 +8,6 @@ import { findDaemon } from '../../api/host/lifecycle.js';
 import { isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -16,7 +15,8 @@ import { FalconError, messageOf } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
-import { requireCpu } from '../create/cpu-choice.js';
+import { rehearseMember } from '../check/rehearsal.js';
+import { requirePassed, type Rehearsing } from '../check/verdict.js';
 import { stopReplica } from '../lifecycle/leaving.js';
 import { findReplacement } from '../create/machines.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
@@ -26,7 +26,7 @@ import { commitReplacement, tellBackups } from './replacement.js';
 import type { Survivors } from './replacement.js';
 import { answered, fetchAll, primaryOf, unreachedReason } from '../replicas.js';
 
-export interface ReplaceParams {
+export interface ReplaceParams extends Rehearsing {
   readonly node: string;
   /** The new machine as `HOST[=ADDRESS]`; null: the one that the member was on. */
   readonly host: string | null;
@@ -38,7 +38,10 @@ export interface ReplaceParams {
   readonly start: boolean;
 }
 
-/** May be run again after an interruption. Errors: ALREADY_RUNNING, MEMBER_REFUSED, CLUSTER_EXISTS, CPU_MISMATCH, HOST_UNREACHABLE. */
+/**
+ * May be run again after an interruption.
+ * Errors: ALREADY_RUNNING, MEMBER_REFUSED, CHANGE_REFUSED, CLUSTER_EXISTS, CPU_MISMATCH, HOST_UNREACHABLE.
+ */
 export async function replaceMember(directory: string, params: ReplaceParams, output: Output): Promise<void> {
   const looked = await findAll(openCluster(directory));
   sayMoved(looked, output);
@@ -55,8 +58,6 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const before = nodeNamed(known, name);
   const host = params.host ?? before.ssh;
   const machine = host === null ? null : await findReplacement(known, before, host);
-  if (machine !== null && before.vm && known.vm.kind === 'qemu')
-    await requireCpu(cpuHostAt(machine.ssh), known.vm, primary.cpu ?? null);
   const address = params.address ?? machine?.address ?? before.address;
   if (before.netns !== null && address !== before.address)
     throw new FalconError(
@@ -72,18 +73,21 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
     ...(fallbacks && { fallbacks: [...fallbacks] }),
   };
   const config = replacedConfig(known, name, now);
+  const reports = await rehearseMember(place, config, name, primary.cpu ?? null);
+  requirePassed(reports, { ...params, refusal: 'CHANGE_REFUSED' }, output);
+  if (params.check === true) return output.out(`${name} can be replaced`);
   const ended = moves && (await endFirst(place, name, output));
   let survivors: Survivors;
   try {
     survivors = await othersServe(place, name, ended ? boundsOf(place).adminSlowMs : 0);
     // First the other members, which refuse the old host from then on. The primary refuses the change while
     // that host is connected.
-    await commitReplacement(place, survivors, { node: name, ...now });
+    await commitReplacement(place, survivors.primary, { node: name, ...now });
   } catch (error) {
     if (ended && (await place.host(name).start())) output.say(`${name} runs again where it was`);
     throw error;
   }
-  await tellBackups(place, survivors, { node: name, ...now }, output);
+  await tellBackups(place, survivors.backups, { node: name, ...now }, output);
   if (!moves) await endOrphan(place, rows, name, output);
   writeConfig(place.directory, config);
   const paths = nodePaths(place.directory, name);
