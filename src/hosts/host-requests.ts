@@ -31,6 +31,7 @@ import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { Platform } from './selftest/platform.js';
 import type { Relayed } from './selftest/relay.js';
+import { needsSchema } from './trial/needs.js';
 
 /** What a new cluster needs to know of a machine. */
 export interface HostSurvey extends Build {
@@ -166,7 +167,7 @@ export const hostRequests = {
     refusal,
   },
   'check-shape': {
-    description: 'Check that the host can run the VM with other memory, vCPUs, disks or NICs.',
+    description: 'Check that the VM may change, and have a running daemon approve the paths of new disks.',
     params: ofReplica.extend({
       shape: shapeSchema.nullable().describe('The new shape; `null` checks nothing of it.'),
     }),
@@ -223,7 +224,6 @@ export const hostRequests = {
       'Take charge of a VM that `falcon selftest` is about to make. It is removed when the session ends.',
     params: ofCluster.extend({
       directory: file.nullable().describe('Its directory, if all replicas run on this machine.'),
-      memoryMiB: z.int().describe('The memory that must be available.'),
       limitMs: z.int32().positive().describe('It is removed after this long at the latest.'),
     }),
     result: returns<Platform>('`{version, kernel, cpu, cpus, kvm}`'),
@@ -254,10 +254,7 @@ export const hostRequests = {
   },
   'try-start': {
     description: "Try what the replica's start needs of the host, and change nothing.",
-    params: ofExamined.extend({
-      dataBytes: z.int().min(0).default(0).describe("The data that must fit where the VM's disks are."),
-      memory: z.boolean().default(false).describe("The guest's memory must be available now."),
-    }),
+    params: ofExamined.extend(needsSchema.shape),
     result: returns<Finding[]>('a list of what `falcon doctor --json` prints'),
   },
   installed: {
@@ -270,6 +267,14 @@ export const hostRequests = {
     description: 'Report what a new cluster needs to know of the host.',
     params: none,
     result: returns<HostSurvey>('its release, KVM support, bridges, memory, used ports and clusters'),
+  },
+  reserve: {
+    description: "Reserve a replication port or a VM's name for a new replica, until the session ends.",
+    params: z.object({
+      kind: z.enum(['port', 'name']).describe('What is reserved.'),
+      value: z.string().max(255).describe('The port in decimal, or the name.'),
+    }),
+    result: returns<boolean>('`false` if a VM or another session has it'),
   },
   cpu: {
     description: 'Try a CPU model.',

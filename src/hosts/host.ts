@@ -16,6 +16,7 @@ import type { Finding } from '../lib/finding.js';
 import type { Formats } from '../lib/formats.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
+import type { Needs } from './trial/needs.js';
 
 export interface DaemonFate {
   readonly running: boolean;
@@ -62,16 +63,6 @@ export interface Build {
   readonly qemuVersion?: string | null;
 }
 
-/** What a command is about to take of a host, beyond what is in use. */
-export interface Needs {
-  /** The guest starts next, beside all that runs now. */
-  readonly memory: boolean;
-  /** The data that is copied into its disks. */
-  readonly dataBytes: number;
-}
-
-export const noNeeds: Needs = { memory: false, dataBytes: 0 };
-
 /** What `falcon doctor` and rehearsals ask. None of it changes the host. */
 export type ExaminedHost = Pick<Host, 'facts' | 'tryStart' | 'cpu' | 'probePort' | 'probeRdma'>;
 
@@ -105,8 +96,8 @@ export interface Host {
    */
   destroy(step: 'check' | 'remove'): Promise<readonly string[]>;
   /**
-   * Whether the host can run the VM with that shape; null: only whether the VM may change at all. Returns the order that
-   * the node has stored. Errors: CHANGE_REFUSED.
+   * Whether the VM may change, and has a running daemon approve the disk paths of `shape`. Returns the order that the node
+   * has stored. Errors: CHANGE_REFUSED.
    */
   checkShape(shape: Shape | null): Promise<ShapeOrder | null>;
   /** Tries a start with the disks in that place. Errors: CHANGE_REFUSED, USAGE, NOT_PRIVATE; METHOD_UNKNOWN from an older release. */
@@ -116,8 +107,8 @@ export interface Host {
   /** The same host, as it would be with `config`. An older release goes by the one that it has stored. */
   planning(config: ClusterConfig): ExaminedHost;
   facts(): Promise<HostFacts>;
-  /** Tries what a start of the replica needs. null: its release cannot. */
-  tryStart(needs?: Needs): Promise<Finding[] | null>;
+  /** Tries what a start of the replica needs. */
+  tryStart(needs?: Needs): Promise<Finding[]>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
   /** Errors: those of runPortProbeStep; METHOD_UNKNOWN from an older release. */
@@ -132,6 +123,6 @@ export interface Host {
   configure(config: ClusterConfig): Promise<void>;
   /** What its next daemon will be; the one that runs may be older. */
   installed(): Promise<Build>;
-  /** Tries a CPU model there; null: its release cannot. */
-  cpu(spec: CpuSpec): Promise<CpuReport | null>;
+  /** Tries a CPU model there. */
+  cpu(spec: CpuSpec): Promise<CpuReport>;
 }

@@ -14,7 +14,6 @@ import { guestUser } from '../adapters/qemu/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
 import type { HostFacts } from '../adapters/host-facts.js';
-import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
 import { refuseElsewhere } from '../api/host/claim.js';
 import { callDaemon, fetchStatus } from '../api/admin/client.js';
@@ -40,7 +39,7 @@ import type { EventRecord } from '../api/admin/events.js';
 import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import { secretState, takeSecretStep } from '../api/directory/secret.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
-import { needsOf, storedOrder } from '../api/directory/shape-needs.js';
+import { storedOrder } from '../api/directory/next-shape.js';
 import { refuseStandbyStart, standbyRecord } from '../api/directory/standby.js';
 import { storedRecord } from '../api/directory/stored-record.js';
 import { tapsOf } from '../api/config/taps.js';
@@ -56,7 +55,6 @@ import { sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
 import { DiskMove } from './disk-move.js';
 import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
-import { noNeeds } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
 import { runPortProbeStep } from './port-probe.js';
@@ -65,6 +63,7 @@ import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
 import { makeStorageFolder } from './storage.js';
+import { noNeeds } from './trial/needs.js';
 import { tryStart } from './trial/try-start.js';
 import { ReplicaUnit } from './unit.js';
 
@@ -231,7 +230,6 @@ export class LocalHost implements Host {
     if (new Permit(place, node).isNeeded)
       throw new FalconError('CHANGE_REFUSED', 'a fleet manages it; run falcon vm remove first');
     if (shape !== null && (await this.fate()).running) await this.ask('reshape', { step: 'check', shape });
-    else if (shape !== null) requireNeeds(node.name, needsOf(place, node.name, shape, false));
     return storedOrder(place, node.name);
   }
 

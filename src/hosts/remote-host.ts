@@ -19,11 +19,11 @@ import type { Finding } from '../lib/finding.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
-import { noNeeds } from './host.js';
 import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
+import { noNeeds } from './trial/needs.js';
 
 export class RemoteHost implements Host {
   private readonly session: SshSession;
@@ -122,13 +122,8 @@ export class RemoteHost implements Host {
     return new RemoteHost(this.session, this.replica.cluster, this.replica.node, this.bounds, config);
   }
 
-  async tryStart(needs = noNeeds): Promise<Finding[] | null> {
-    try {
-      return await this.request('try-start', { ...this.examined, ...needs }, 2 * bounds.hostFactsMs);
-    } catch (error) {
-      if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
-      throw error;
-    }
+  tryStart(needs = noNeeds): Promise<Finding[]> {
+    return this.request('try-start', { ...this.examined, ...needs }, 2 * bounds.hostFactsMs);
   }
 
   facts(): Promise<HostFacts> {
@@ -163,7 +158,7 @@ export class RemoteHost implements Host {
     return this.request('installed', this.replica);
   }
 
-  cpu(spec: CpuSpec): Promise<CpuReport | null> {
+  cpu(spec: CpuSpec): Promise<CpuReport> {
     return cpuThere(this.session, spec);
   }
 

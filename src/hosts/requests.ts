@@ -40,6 +40,7 @@ import { leftoversOf } from './leftovers.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
+import { reserveHere } from './reservations.js';
 import { ArrivingDisks, freeMiBOf, putStorageAside } from './storage.js';
 import { defaultSshPort } from './this-machine.js';
 import { obey } from './token.js';
@@ -71,9 +72,10 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   secrets: (params) => hostIn(params).secrets(),
   'change-secret': (params) => hostIn(params).changeSecret(params.step, Buffer.from(params.secret, 'hex')),
   facts: (params) => examinedIn(params).facts(),
-  'try-start': async (params) => (await examinedIn(params).tryStart(params)) ?? [],
+  'try-start': (params) => examinedIn(params).tryStart(params),
   installed: (params) => hostIn(params).installed(),
   survey,
+  reserve: reserveHere,
   cpu: ({ machineType, ...spec }) =>
     probeCpu({
       ...spec,
