@@ -165,13 +165,8 @@ export function mediaOf({
   return [...new Set(digests.filter((digest) => digest !== null))];
 }
 
-export interface ShapeNeeds {
-  /** Where guests have their memory. */
-  readonly sharedDirectory: string;
-  /** Of all the VM's guests on this machine: what they will need, and by how much that exceeds what they have. */
-  readonly memoryMiB: number;
-  readonly moreMemoryMiB: number;
-  /** These are new. */
+/** What a change of the VM's shape adds on one host. */
+export interface NewDevices {
   readonly disks: readonly DiskPlace[];
   readonly bridges: readonly string[];
   readonly taps: readonly string[];

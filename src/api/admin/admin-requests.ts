@@ -152,10 +152,6 @@ export const adminRequests = {
       port: z.number().optional().describe('Its port. Absent: unchanged.'),
       incarnation: z.number().describe('Higher than that of the old host.'),
       ssh: z.string().nullable().default(null).describe('Its ssh destination. `null`: unchanged.'),
-      alsoTells: z
-        .array(z.string())
-        .optional()
-        .describe('Members of an older release to which the caller sends this request too.'),
     }),
     result: returns<{ readonly node: string; readonly incarnation: number }>('`{node, incarnation}`'),
   },

@@ -40,7 +40,7 @@ import { divergenceReport, replicaStatus } from '../observe/status.js';
 import { report } from '../observe/watch.js';
 
 export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers {
-  const { engine, plane, shapes, journal, names, manager, sources, speaks, now } = parts;
+  const { engine, plane, shapes, journal, names, manager, sources, now } = parts;
   const { cluster, node, paths, running } = parts.stored;
   const { guest, qemu = null } = parts.vm;
   const self = parts.members.self.index;
@@ -97,7 +97,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
       return { ready, text: names.in(text) };
     },
     'change-safety': (params) => changeSafety(running, engine, params),
-    member: (params) => replaceMember({ running, node, engine, speaks }, params),
+    member: (params) => replaceMember({ running, node, engine }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
     ...archiveHandlers(parts),
     ...parts.scheduler.handlers,

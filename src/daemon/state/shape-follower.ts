@@ -2,9 +2,9 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { requireNeeds } from '../../adapters/shape-needs.js';
+import { requireNewDevices } from '../../adapters/new-devices.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { needsOf } from '../../api/directory/shape-needs.js';
+import { newDevicesOf } from '../../api/directory/next-shape.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import type { ShapeStatus } from '../../api/directory/vm-shape.js';
@@ -76,7 +76,7 @@ export class ShapeFollower implements ReplicaRestarts {
   requireHost(shape: Shape): void {
     const place = { ...this.place, config: this.ports.running.current };
     this.paths.require(shape);
-    requireNeeds(this.node, needsOf(place, this.node, shape, true));
+    requireNewDevices(this.node, newDevicesOf(place, this.node, withShape(place, shape)));
   }
 
   prepare(shape: Shape): Promise<void> {
