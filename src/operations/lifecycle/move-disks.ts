@@ -25,7 +25,8 @@ import { isTpm } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { listed } from '../../lib/names.js';
-import { obstaclesOf, problemsOf, refuseProblems } from '../check/rehearsal.js';
+import { withCodes } from '../check/examine.js';
+import { requirePassed } from '../check/verdict.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -141,10 +142,12 @@ async function rehearse(
     const config = await cluster.host(node).config();
     const to = placementFor(onReplicas(cluster, config), node, destination);
     const { disks, findings } = await cluster.host(node).rehearseDiskMove(to);
-    refuseProblems(
-      obstaclesOf(problemsOf([{ node, findings: [], start: findings }]), true, output),
-      'CHANGE_REFUSED',
-    );
+    if (disks.length > 0)
+      requirePassed(
+        [{ node, findings: withCodes(findings) }],
+        { unchecked: true, refusal: 'CHANGE_REFUSED' },
+        output,
+      );
     const from = placementOfDisks(nodeNamed(config, node));
     moves.push({ node, from, to: disks.length > 0 ? to : from, disks });
   }
