@@ -20,5 +20,6 @@ export async function moveMember(
   if (host === null) return void (await startCluster(directory, { node, noWait: true }, output));
   // The new host most likely has the same list, and would refuse only after the old replica was removed.
   AllowedPaths.read()?.requireConfig(openPlace(directory), null);
-  await replaceMember(directory, { node, host, address: null, stop, start: true }, output);
+  // No operator can pass --unchecked here, and an estimate or a missing alert program must not leave the VM unprotected.
+  await replaceMember(directory, { node, host, address: null, stop, start: true, unchecked: true }, output);
 }
