@@ -6,9 +6,12 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { Progress } from '../../import/progress.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
+import { rehearseMachine } from '../check/rehearsal.js';
+import { requirePassed } from '../check/verdict.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
+import { growDisk } from './shape-edits.js';
 
 export interface ResizeParams {
   /** null: the VM's only disk. */
@@ -52,6 +55,8 @@ export async function resizeDisk(
     );
   // The primary comes last, so that the backups can hold whatever its guest writes to the new space.
   const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
+  const change = { nodes: nodes.map(({ node }) => node), edit: growDisk(disk, sizeMiB), restarts: false };
+  requirePassed(await rehearseMachine(place, change), { refusal: 'DISK_FAILED' }, output);
   const progress = new Progress(output);
   const ask = (node: string, step: AdminParams<'grow-disk'>['step']): Promise<unknown> =>
     progress.during(
