@@ -100,10 +100,9 @@ await t.test('the dirty rate is what the guest achieves while it is protected an
 
 await t.test('an agent acts on no other VM', async (t) => {
   const directory = join(temporaryDirectory(t), 'vm');
-  const charge = { cluster: 'selftest-0a1b2c3d', directory, memoryMiB: 1, limitMs: 60_000 };
+  const charge = { cluster: 'selftest-0a1b2c3d', directory, limitMs: 60_000 };
   const agent = new SelftestAgent((line) => t.comment(line));
   await t.rejects(agent.kill({ node: 'h1', step: 'kill' }), { code: 'REQUEST_INVALID' });
-  t.throws(() => agent.open({ ...charge, memoryMiB: 2 ** 30 }), { code: 'SELFTEST_REFUSED' });
   agent.open(charge);
   mkdirSync(directory, { mode: 0o700 });
   const other = { version: 1, cluster: charge.cluster, nodes: [{ name: 'h1', address: '127.0.0.1' }] };

@@ -3,7 +3,6 @@
  * never act on another VM. It also removes the VM if the command is killed or cut off.
  */
 import { existsSync, rmSync } from 'node:fs';
-import { freemem, hostname } from 'node:os';
 import { join } from 'node:path';
 
 import { openPlace } from '../../api/directory/cluster.js';
@@ -11,7 +10,6 @@ import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { guestIdentity } from '../../api/host/guest-identity.js';
 import { daemonProcess, stopCluster } from '../../api/host/lifecycle.js';
 import type { Say } from '../../api/host/lifecycle.js';
-import { mebibyte } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { findGuestProcesses } from '../../lib/guest-processes.js';
 import { signalProcess } from '../../lib/process-identity.js';
@@ -47,17 +45,12 @@ export class SelftestAgent {
     this.say = say;
   }
 
-  /** Errors: REQUEST_INVALID, CLUSTER_EXISTS, SELFTEST_REFUSED, TAP_OPEN. */
-  open({ cluster, directory: local, memoryMiB, limitMs }: HostParams<'selftest-open'>): Platform {
+  /** Errors: REQUEST_INVALID, CLUSTER_EXISTS, TAP_OPEN. */
+  open({ cluster, directory: local, limitMs }: HostParams<'selftest-open'>): Platform {
     if (this.charge !== null) throw new FalconError('REQUEST_INVALID', 'this session has a test VM already');
     const directory = local ?? join(hostedClusters, cluster);
     if (existsSync(join(directory, 'falcon.json')) || existsSync(arriving(cluster)))
       throw new FalconError('CLUSTER_EXISTS', directory);
-    if (freemem() < memoryMiB * mebibyte)
-      throw new FalconError(
-        'SELFTEST_REFUSED',
-        `${hostname()} has less than ${memoryMiB} MiB of memory available`,
-      );
     const expire = (): void => void this.close().catch((error: unknown) => this.say(formatError(error)));
     this.charge = { cluster, directory, isLocal: local !== null, expiry: setTimeout(expire, limitMs) };
     if (local === null) makeNetwork(cluster);

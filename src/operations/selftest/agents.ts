@@ -4,7 +4,6 @@ import { join } from 'node:path';
 
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
 import type { Relayed } from '../../hosts/selftest/relay.js';
@@ -46,15 +45,9 @@ export class Agents {
   open(limitMs: number): Promise<TestedHost[]> {
     const { cluster } = this.place.config;
     const directory = hasMachines(this.place) ? null : this.place.directory;
-    // A resync may stage all of it once more.
-    const guestMiB = 2 * qemuVmOf(this.place.config).memoryMiB;
     const open = async ({ session, nodes }: Agent): Promise<TestedHost> => {
-      const memoryMiB = nodes.reduce(
-        (sum, { vm }) => sum + bounds.selftestDaemonMiB + (vm ? guestMiB : 0),
-        0,
-      );
       try {
-        const params = { cluster, directory, memoryMiB, limitMs };
+        const params = { cluster, directory, limitMs };
         const platform = await session.request('selftest-open', params, bounds.hostFactsMs);
         return { nodes: nodes.map(({ name }) => name), ...platform };
       } catch (error) {

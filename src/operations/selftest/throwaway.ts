@@ -3,7 +3,9 @@ import { existsSync, mkdirSync, realpathSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { selftestKernel } from '../../adapters/qemu/guest-files.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { EventRecord } from '../../api/admin/events.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -11,10 +13,13 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { testBridgeOf } from '../../hosts/selftest/test-vm.js';
+import type { Needs } from '../../hosts/trial/needs.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
 import { blockedText, portFindings } from '../port-findings.js';
+import { rehearseCluster } from '../check/rehearsal.js';
+import { requirePassed } from '../check/verdict.js';
 import { addBootFile, withOwnBootFiles } from '../create/boot-files.js';
 import { makeCluster, settleCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
@@ -62,7 +67,9 @@ export async function withTestVm<T>(
     deadline.check();
     seen.hosts = await agents.open(deadline.leftMs + bounds.selftestExpiryMs);
     const quiet = { ...silent, say: output.say };
-    await makeCluster(directory, await settleCluster(directory, config, spec, quiet), quiet, addKernel);
+    const settled = await settleCluster(directory, config, spec, quiet);
+    await rehearse({ directory, config: settled }, quiet);
+    await makeCluster(directory, settled, quiet, addKernel);
     return await startAndRun(run, openCluster(directory), agents, work);
   } finally {
     const failures = [...(await agents.close()), ...(await removeRest(directory, config.cluster))];
@@ -72,6 +79,19 @@ export async function withTestVm<T>(
       output.say(`warning: parts of ${config.cluster} may be left: ${failures.join('; ')}`);
     }
   }
+}
+
+/** The paths are tried later, as a check of the report. Errors: SELFTEST_REFUSED. */
+async function rehearse(place: ClusterPlace, output: Output): Promise<void> {
+  const { nodes } = place.config;
+  // A resync may stage all of a guest's memory once more.
+  const spareOf = ({ vm }: NodeConfig): number =>
+    bounds.selftestDaemonMiB + (vm ? qemuVmOf(place.config).memoryMiB : 0);
+  const needs = (node: NodeConfig): Needs => ({
+    memory: true,
+    spareMiB: (hasMachines(place) ? [node] : nodes).reduce((sum, one) => sum + spareOf(one), 0),
+  });
+  requirePassed(await rehearseCluster(place, needs, 'start'), { refusal: 'SELFTEST_REFUSED' }, output);
 }
 
 function withBridges(config: ClusterConfig): ClusterConfig {
