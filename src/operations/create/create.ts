@@ -20,6 +20,7 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { hexOf, newSecret } from '../../api/directory/secret.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import type { Finding } from '../../lib/finding.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { withSparePorts } from '../../lib/hardware.js';
 import { requirePrivate } from '../../lib/private.js';
@@ -117,7 +118,7 @@ export async function settleCluster(
   return withVmName(await withCpu(accelerated, importedCpu, spec, output), directory);
 }
 
-/** `dataBytes`: of the disks' content. Errors: REHEARSAL_FAILED. */
+/** `dataBytes`: of the disks' content. Errors: REHEARSAL_FAILED, USAGE for a wrong `--storage`. */
 export async function requireHosts(
   directory: string,
   config: ClusterConfig,
@@ -127,7 +128,9 @@ export async function requireHosts(
   const reports = await rehearseCluster({ directory: withoutLinks(directory), config }, () => ({
     dataBytes,
   }));
-  requirePassed(reports, { unchecked, refusal: 'REHEARSAL_FAILED' }, output);
+  const isMisnamed = ({ code, state }: Finding): boolean => code === 'storage' && state === 'bad';
+  const refusal = reports.some(({ findings }) => findings.some(isMisnamed)) ? 'USAGE' : 'REHEARSAL_FAILED';
+  requirePassed(reports, { unchecked, refusal }, output);
 }
 
 /**

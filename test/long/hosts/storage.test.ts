@@ -31,8 +31,8 @@ void t.test(
     const tankOf = (name: string): string => join(hosts.clustersOf(name), '../tank');
     for (const name of ['h1', 'h2']) mkdirSync(tankOf(name));
     t.match(await importTo(place, hosts, '/var/lib/tank'), {
-      status: 8,
-      err: /on h3: .*no directory \/var\/lib\/tank/,
+      status: 2,
+      err: /h3: .*no directory \/var\/lib\/tank/,
     });
     t.notOk(existsSync(join(place, 'c')));
 
