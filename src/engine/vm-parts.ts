@@ -247,6 +247,7 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     log,
     fail: ports.fail,
     decided: ports.decided,
+    primary: () => ports.consensus().primary,
     step: ports.step,
     transferTo: ports.transferTo,
     survey: owner.survey,

@@ -122,7 +122,7 @@ export class GuestCore {
       case 'not-started':
         return this.onLost({ cause: 'no-state', detail: event.reason });
       case 'overwritten':
-        if (!this.mayEnd({ cause: 'resync', from: event.from })) return;
+        if (!this.mayEnd({ cause: 'resync', ...event.source })) return;
         return this.enterInactive({ phase: 'receiving', conditions: this.lastingConditions });
       case 'checkpoint-arrived':
         return this.enterInactive({

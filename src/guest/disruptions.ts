@@ -1,15 +1,29 @@
 /**
  * The one decision for each act that can cost the VM its memory, disks or network. A caller must give a reason
- * from a closed list, and the decision checks its evidence. No reason stands for an error, a timeout or an
- * unknown state: the caller then keeps the guest, and retries.
+ * from a closed list. If the reason is a conclusion, such as that another guest serves, the decision checks its
+ * evidence. Orders, and what the caller has observed itself, such as QEMU's exit, are only recorded. No reason
+ * stands for an error, a timeout or an unknown state: the caller then keeps the guest, and retries.
  *
  * docs/concepts/disruptions.md lists the reasons for operators. test/tidy/disruptions.test.ts lists the callers.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { Fault } from '../health/faults.js';
 import type { GuestMark } from '../ports/guest.js';
-import type { GuestPhase } from '../wire/engine-mail.js';
+import type { GuestPhase, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import { runsAsVm } from './rank.js';
+
+interface Followed {
+  /** The primary that this member follows; null: none. */
+  readonly primary: NodeId | null;
+}
+
+export interface ResyncSource extends Followed {
+  readonly from: NodeId;
+  readonly view: View;
+}
+
+type SuccessorReport = Pick<GuestReport, 'view' | 'phase' | 'conditions' | 'inSync'>;
 
 /** Why a guest's memory is destroyed. */
 export type EndReason =
@@ -20,10 +34,15 @@ export type EndReason =
   | { readonly cause: 'hardware-changed' }
   /** The log or a majority's disk notes show that the primary of `view` has served. */
   | { readonly cause: 'stale'; readonly view: View }
-  /** The guest has `fault`, and the primary `by` serves without it. */
-  | { readonly cause: 'replaced'; readonly fault: Fault; readonly by: NodeId }
-  /** The primary `from` overwrites the guest with its own. */
-  | { readonly cause: 'resync'; readonly from: NodeId }
+  /** The guest has `fault`, and the primary `by` serves without it. `report`: that member's latest. */
+  | ({
+      readonly cause: 'replaced';
+      readonly fault: Fault;
+      readonly by: NodeId;
+      readonly report: SuccessorReport | null;
+    } & Followed)
+  /** The member `from` overwrites the guest with its own, in a session that it began as the primary of `view`. */
+  | ({ readonly cause: 'resync' } & ResyncSource)
   /** The log no longer has entries that the guest has yet to execute. */
   | { readonly cause: 'log-gap' }
   | { readonly cause: 'disks-changed' }
@@ -129,10 +148,18 @@ function judgeEnd(reason: EndReason, guest: GuestFacts | null): Judgement {
       return [true, 'the VM has halted for a change of its hardware'];
     case 'stale':
       return [reason.view > (guest?.mark?.view ?? 0), `another guest has served in view ${reason.view}`];
-    case 'replaced':
-      return [true, `${reason.fault}, and replica ${reason.by} serves`];
-    case 'resync':
-      return [true, `it is resynced from the primary, replica ${reason.from}`];
+    case 'replaced': {
+      const { fault, by, report, primary } = reason;
+      const serves = by === primary && report !== null && runsAsVm(by, report);
+      return [serves && isNotNewer(guest, report.view), `${fault}, and replica ${by} serves`];
+    }
+    case 'resync': {
+      const { from, view, primary } = reason;
+      return [
+        from === primary && isNotNewer(guest, view),
+        `it is resynced from the primary, replica ${from}`,
+      ];
+    }
     case 'log-gap':
       return [true, 'GUEST_BEHIND: the log no longer has input that it lacks'];
     case 'disks-changed':
@@ -148,6 +175,11 @@ function judgeEnd(reason: EndReason, guest: GuestFacts | null): Judgement {
     case 'host-shutdown':
       return [true, 'its host shuts down'];
   }
+}
+
+/** Whether the guest is known not to have served after `view`. An unknown mark counts as the promised view. */
+function isNotNewer(guest: GuestFacts | null, view: View): boolean {
+  return guest !== null && (guest.mark?.view ?? 0) <= view;
 }
 
 function judgePower(act: 'power-button' | 'power-cut' | 'boot', reason: PowerReason): Judgement {

@@ -4,8 +4,9 @@
  */
 import type { NodeId } from '../consensus/types.js';
 import { faultsOf, impairmentOf, impairments } from '../health/faults.js';
-import type { GuestReport } from '../wire/engine-mail.js';
+import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
+import { hasMember } from './in-sync.js';
 import type { SetMembership } from './in-sync.js';
 
 export type Rank =
@@ -69,4 +70,18 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
 
 export function isInSync({ rank }: RankedMember): boolean {
   return rank === 'eligible' || rank === 'last-resort';
+}
+
+const notServing: readonly GuestCondition[] = ['passive', 'stale', 'failing-over'];
+
+/**
+ * Whether the primary's guest runs as the VM, judged by the primary's own report. The in-sync set that is
+ * known locally may be out of date, because its entries queue behind the input for a hung guest.
+ */
+export function runsAsVm(
+  node: NodeId,
+  { phase, conditions, inSync }: Pick<GuestReport, 'phase' | 'conditions' | 'inSync'>,
+): boolean {
+  const isInSet = inSync === 0 || hasMember(Math.max(inSync, 0), node);
+  return phase === 'running' && isInSet && !conditions.some((one) => notServing.includes(one));
 }

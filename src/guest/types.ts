@@ -1,9 +1,9 @@
 /** The events and effects of `GuestCore` (core.ts). Effects are carried out in order. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { Milliseconds } from '../consensus/types.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { DisruptionRecord, EndReason, FreezeReason } from './disruptions.js';
+import type { DisruptionRecord, EndReason, FreezeReason, ResyncSource } from './disruptions.js';
 import type { Halted, Quarantined } from './state.js';
 
 export interface GuestOptions {
@@ -50,7 +50,7 @@ export type GuestEvent =
   /** The hypervisor could not be started. `reason` begins with an error code. */
   | { readonly type: 'not-started'; readonly reason: string }
   // ---- from state transfer
-  | { readonly type: 'overwritten'; readonly from: NodeId }
+  | { readonly type: 'overwritten'; readonly source: ResyncSource }
   | { readonly type: 'checkpoint-arrived' }
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
   /** The passive guest holds a streamed checkpoint of a new primary, whose view began at `op`. */

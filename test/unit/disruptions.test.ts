@@ -14,10 +14,31 @@ const end = (reason: EndReason, guest: GuestFacts | null = newest): Disruption =
   guest,
 });
 const noState = { cause: 'no-state', detail: 'its resync was aborted' } as const;
+const serving = { view: 5, phase: 'running', conditions: [], inSync: 0b10 } as const;
+const replaced = { cause: 'replaced', fault: 'QEMU_HUNG', by: 1, primary: 1, report: serving } as const;
+const resync = { cause: 'resync', from: 1, view: 5, primary: 1 } as const;
 
 const cases: Record<string, readonly [allowed: Disruption, refused: Disruption]> = {
   'a later boot': [end({ cause: 'superseded', op: 11 }), end({ cause: 'superseded', op: 9 })],
   'a later primary': [end({ cause: 'stale', view: 5 }), end({ cause: 'stale', view: 4 })],
+  'a successor that is not the primary': [end(replaced), end({ ...replaced, primary: 2 })],
+  'a successor without a report': [end(replaced), end({ ...replaced, report: null })],
+  'a successor without a guest': [
+    end(replaced),
+    end({ ...replaced, report: { ...serving, phase: 'absent' } }),
+  ],
+  'a successor with a stale guest': [
+    end(replaced),
+    end({ ...replaced, report: { ...serving, conditions: ['stale'] } }),
+  ],
+  'a successor outside the in-sync set': [
+    end(replaced),
+    end({ ...replaced, report: { ...serving, inSync: 0b1 } }),
+  ],
+  'a successor of an earlier view': [end(replaced), end({ ...replaced, report: { ...serving, view: 3 } })],
+  'a resync from another member than the primary': [end(resync), end({ ...resync, primary: null })],
+  'a resync of an earlier view': [end(resync), end({ ...resync, view: 3 })],
+  'a resync of an unknown guest': [end(resync), end(resync, null)],
   'a halted guest': [end({ cause: 'halted' }, { ...newest, phase: 'halted' }), end({ cause: 'halted' })],
   'a part of a checkpoint': [end(noState, { ...newest, phase: 'receiving' }), end(noState)],
   'an unknown guest': [end({ cause: 'order', order: 'stop' }, null), end(noState, null)],

@@ -106,7 +106,7 @@ void t.test('an in-sync backup still protects the VM while it loads a checkpoint
   };
   t.equal(toleratedWith(new Bench(...booted, arrived)), 1);
   t.equal(
-    toleratedWith(new Bench({ type: 'overwritten', from: 0 }, arrived)),
+    toleratedWith(new Bench({ type: 'overwritten', source: { from: 0, view: 1, primary: 0 } }, arrived)),
     0,
     'unless it had no guest before',
   );

@@ -48,6 +48,7 @@ interface ExclusiveWork {
 
 export class SessionDriver implements SessionContext {
   readonly options: StateTransferOptions;
+  followed: NodeId | null = null;
   readonly turns: PauseTurns;
   readonly target: ResyncTargetSteps;
   readonly repairs: Repairs;
@@ -249,6 +250,7 @@ export class SessionDriver implements SessionContext {
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
     const primary = facts.leads ? null : facts.primary;
     const follows = primary !== null && primary !== this.options.core.self;
+    this.followed = primary;
     // Choose the peers that no resync may overwrite. Before a leadership transfer, these are all running
     // guests. Otherwise a guest that may be hung (`quiet`) must not overwrite a responsive one. If a request
     // legitimately takes long, no peer is responsive, so none is spared.

@@ -146,7 +146,7 @@ export class ResyncTargetSteps {
       case 'open':
         return this.open(effect);
       case 'overwrite':
-        return keeper.send({ type: 'overwritten', from: effect.peer });
+        return this.overwrite(session, effect.peer);
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
         this.ports.loads(viewOfSession(session), this.driver.receiving?.peer ?? null);
@@ -162,6 +162,17 @@ export class ResyncTargetSteps {
     }
   }
 
+  /**
+   * Abandons the local guest. The session's core accepts no offer for which src/guest/disruptions.ts would
+   * refuse that. If it has, the daemon stops before the session touches the guest.
+   */
+  private overwrite(session: SessionId, from: NodeId): void {
+    const { keeper } = this.ports;
+    const source = { from, view: viewOfSession(session), primary: this.driver.followed };
+    keeper.send({ type: 'overwritten', source });
+    assert(keeper.state.phase === 'receiving', 'only the current primary overwrites a guest');
+  }
+
   /** Pauses the running guest, or starts an empty one to receive the checkpoint. */
   private prepare(effect: EffectOf<Extract<ResyncTargetStep, { type: 'prepare' }>>): void {
     const { session, peer, keep, continues, baseOp } = effect;
@@ -171,7 +182,7 @@ export class ResyncTargetSteps {
     this.hadRoom = this.ports.imagesHaveRoom(peer);
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
-    else if (!continues) keeper.send({ type: 'overwritten', from: peer });
+    else if (!continues) this.overwrite(session, peer);
     this.withGuest(session, async (guest, { offer: { lineage, stream } }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
       else if (!continues || !this.driver.options.core.closesAtOnce)

@@ -78,6 +78,8 @@ export interface SessionContext {
   /** The resyncs of which this replica is the source (`sessions`), and the one it receives (`receiving`). */
   readonly sessions: readonly SourceStatus[];
   readonly receiving: TargetStatus | null;
+  /** The primary that this replica followed at the last tick; null: none, or it leads itself. */
+  readonly followed: NodeId | null;
   /** Whether this replica is still the target of the session, and is not stopping. */
   isCurrent(session: SessionId): boolean;
   answer(session: SessionId, answer: Answer): void;

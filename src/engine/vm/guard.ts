@@ -39,7 +39,7 @@ const delayingConditions: readonly GuestCondition[] = ['diverged', 'lagging', 'h
 
 export interface GuardPorts extends Pick<EnginePorts, 'log' | 'decided' | 'fail'> {
   readonly plane: Pick<DataPlane, 'sendMail'>;
-  readonly peers: Pick<Peers, 'connected'>;
+  readonly peers: Pick<Peers, 'connected' | 'reports'>;
   readonly boots: Pick<Boots, 'proposeBoot'>;
   readonly keeper: Pick<
     GuestKeeper,
@@ -47,6 +47,7 @@ export interface GuardPorts extends Pick<EnginePorts, 'log' | 'decided' | 'fail'
   >;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
+  readonly primary: () => NodeId | null;
   /** Takes a new snapshot of all members' state, and passes it to `Guard.surveyed`. */
   survey(): void;
   step(event: Event): void;
@@ -293,12 +294,16 @@ export class Guard {
   }
 
   private discard({ cause, by }: Extract<HealthEffect, { type: 'discard' }>): void {
-    const { keeper, queue, log } = this.ports;
-    log('error', `${cause}: the guest is discarded`);
+    const { keeper, queue, log, peers, primary } = this.ports;
     keeper.end(
-      by === null ? { cause: 'no-state', detail: cause } : { cause: 'replaced', fault: cause, by },
+      by === null
+        ? { cause: 'no-state', detail: cause }
+        : { cause: 'replaced', fault: cause, by, report: peers.reports.get(by) ?? null, primary: primary() },
       cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE',
     );
+    // After a refusal the health core decides again, from a later survey.
+    if (keeper.summary.phase !== 'absent') return;
+    log('error', `${cause}: the guest is discarded`);
     if (cause === 'DISK_FAILED') queue.generations?.forget();
   }
 

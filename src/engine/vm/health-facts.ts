@@ -2,17 +2,13 @@
  * Converts a snapshot of all members' state and the detectors' findings into the input of the health core.
  */
 import type { NodeId } from '../../consensus/types.js';
-import { hasMember } from '../../guest/in-sync.js';
-import { isInSync } from '../../guest/rank.js';
+import { isInSync, runsAsVm } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { faultsOf } from '../../health/faults.js';
 import type { Cluster, Member } from '../../health/types.js';
 import { noGuest } from '../../wire/engine-mail.js';
-import type { GuestCondition, GuestReport } from '../../wire/engine-mail.js';
 import { isHere } from './roster.js';
 import type { Survey } from './roster.js';
-
-const notServing: readonly GuestCondition[] = ['passive', 'stale', 'failing-over'];
 
 export interface Findings {
   readonly primary: NodeId | null;
@@ -64,13 +60,4 @@ function memberOf(member: RankedMember, { primary, targets, cut, receivingInstea
     fsyncMs: report.fsyncMs,
     recheckedFor: report.recheckedFor,
   };
-}
-
-/**
- * Whether the primary's guest runs as the VM, judged by the primary's own report. The in-sync set that is
- * known locally may be out of date, because its entries queue behind the input for a hung guest.
- */
-function runsAsVm(node: NodeId, { phase, conditions, inSync }: GuestReport): boolean {
-  const isInSet = inSync === 0 || hasMember(Math.max(inSync, 0), node);
-  return phase === 'running' && isInSet && !conditions.some((one) => notServing.includes(one));
 }
