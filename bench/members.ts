@@ -156,6 +156,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
         fillWaitMs: 0,
         firstBootWaitMs: 1e9,
         rebootWaitMs: 1e9,
+        silentMemberWaitMs: 1e9,
         quorumReadyWaitMs: 0,
         againMinMs: 0,
         againMaxMs: 0,

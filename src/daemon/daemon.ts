@@ -22,6 +22,7 @@ import { monotonicMs, sleep } from '../lib/time.js';
 import type { EndReason } from '../guest/disruptions.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin/admin-handlers.js';
+import type { Beacon } from './beacon/beacon.js';
 import { consoleGuest } from './console/console-guest.js';
 import { startConsoleServer } from './console/console-server.js';
 import type { ConsoleServer } from './console/console-server.js';
@@ -51,7 +52,12 @@ interface Timers {
   readonly endTicks: () => void;
 }
 
-export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
+export async function startDaemon(
+  given: Cluster,
+  node: NodeConfig,
+  logger: Logger,
+  beacon: Beacon,
+): Promise<Daemon> {
   const { promise: ended, resolve: end } = Promise.withResolvers<FalconError | null>();
   let stopWanted = false;
   const shutDown = (): void => {
@@ -72,7 +78,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
   const servers = await goOnline(parts, adminHandlers(parts, shutDown));
   const endTicks = startTicks(parts.engine);
   parts.manager?.start(parts.engine, parts.plane, parts.now);
-  const jobs = startPeriodicJobs(parts);
+  const jobs = startPeriodicJobs(parts, beacon);
   announceStart(parts);
 
   const restarts = (): boolean => (parts.shapes.restarts || restartWanted) && !stopWanted;

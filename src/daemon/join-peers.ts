@@ -52,6 +52,7 @@ export async function joinPeers({
     },
     takeStream: (fd, head) => log.replica.takeStream(fd, head),
     onUrgent: (peer, message) => engine.onUrgent(peer, message),
+    onGuestShown: (peer, guest) => engine.vm.roster.onGuestShown(peer, guest),
     onPeerUp: (peer, connection, descriptor, route) => {
       logger.info(
         { peer: members.names[peer], fabric: route.fabric, address: route.path?.to },

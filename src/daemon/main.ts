@@ -6,7 +6,7 @@ import { pino } from 'pino';
 import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/addon/native.js';
-import { keepLastGood, loadCluster, nodeNamed } from '../api/directory/cluster.js';
+import { keepLastGood, loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import { useTimeouts } from '../api/config/timeouts.js';
 import { hasGuest } from '../api/host/lifecycle.js';
@@ -15,6 +15,7 @@ import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '.
 import { BoundedLog } from '../lib/log-file.js';
 import { requireNodeJs } from '../lib/node-version.js';
 import { routeUncaughtErrors } from '../lib/side-job.js';
+import { Beacon } from './beacon/beacon.js';
 import { startDaemon } from './daemon.js';
 import { exitStatusOf } from './exit-status.js';
 import { rewire } from './setup/rewire.js';
@@ -93,8 +94,9 @@ async function runReplica(
   logger: Logger,
   signals: Signals,
 ): Promise<FalconError | null> {
+  const beacon = new Beacon(nodePaths(first.directory, name).directory, (text) => logger.warn(text));
   for (let cluster = first; ;) {
-    const daemon = await startDaemon(cluster, nodeNamed(cluster.config, name), logger);
+    const daemon = await startDaemon(cluster, nodeNamed(cluster.config, name), logger, beacon);
     signals.onStop(() => daemon.stop());
     const error = await daemon.ended;
     if (error !== null || !daemon.restarts() || signals.stopping) return error;

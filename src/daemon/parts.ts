@@ -90,6 +90,8 @@ export class Parts {
   readonly departure: DepartureDriver;
   /** null until the peers are joined. */
   bootstrap: Bootstrap | null = null;
+  /** Called when the guest's adoption mark has changed. */
+  onMarked: () => void = () => undefined;
   private readonly startedAt = performance.now();
   private readonly random = new Random(randomInt(2 ** 47));
   private readonly native = loadNative();
@@ -286,6 +288,7 @@ export class Parts {
       },
       suspectPath: (peer) => this.bootstrap?.routes.suspect(peer),
       sendUrgent: (peer, bytes) => this.bootstrap?.send(peer, bytes),
+      onMarked: () => this.onMarked(),
       fail: (why) => this.end(failure(names.in(why))),
       decided: (verdict) => reporting.run(() => this.publish(eventOf(verdict, node.name, view()))),
       announce: (event) =>

@@ -6,16 +6,18 @@ import { diskPlaces } from '../api/directory/cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { SideJob } from '../lib/side-job.js';
+import type { Beacon } from './beacon/beacon.js';
 import { recordLanAddresses } from './observe/lan-addresses.js';
 import { LimitWatch } from './observe/limit-watch.js';
 import { startMetrics } from './observe/metrics.js';
 import type { Parts } from './parts.js';
 import { logRdmaLink } from './observe/rdma-link.js';
 import { watchSnapshots } from './archive/snapshot-watch.js';
+import { showGuest } from './show-guest.js';
 import { probeService, watchHost } from './observe/watch.js';
 import type { WatchPorts } from './observe/watch.js';
 
-export function startPeriodicJobs(parts: Parts): SideJob[] {
+export function startPeriodicJobs(parts: Parts, beacon: Beacon): SideJob[] {
   const { config, node, paths } = parts.stored;
   const { engine, plane, recorder, placement, tally, sources, manager, logger, warn, now } = parts;
   const { replica } = parts.log;
@@ -36,6 +38,7 @@ export function startPeriodicJobs(parts: Parts): SideJob[] {
   const jobs: Readonly<Record<string, (job: SideJob) => void>> = {
     'backup schedule': (job) => parts.scheduler.start(job),
     'snapshot guard': (job) => watchSnapshots(job, parts),
+    beacon: (job) => showGuest(job, parts, beacon),
     'host watch': (job) => watchHost(job, config, node, watch),
     'service probe': (job) => probeService(job, config, node, watch),
     'leader placement': (job) => placement?.start(job),

@@ -50,6 +50,7 @@ export class ReplicatedVm {
     | 'state'
     | 'summary'
     | 'history'
+    | 'shown'
     | 'mark'
     | 'runs'
     | 'isRepaired'
@@ -63,7 +64,15 @@ export class ReplicatedVm {
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
   readonly roster: Pick<
     Roster,
-    'survey' | 'isReachable' | 'receivesFrom' | 'follows' | 'inSync' | 'holders' | 'bootable'
+    | 'survey'
+    | 'isReachable'
+    | 'receivesFrom'
+    | 'follows'
+    | 'inSync'
+    | 'holders'
+    | 'bootable'
+    | 'onGuestShown'
+    | 'showsGuest'
   >;
   readonly record: Pick<
     SharedRecord,

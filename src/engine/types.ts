@@ -130,7 +130,7 @@ export interface BootWait {
   readonly since: Milliseconds;
   /** The members that may have the newest state of the VM, and have not reported otherwise. */
   readonly members: readonly NodeId[];
-  /** When the VM will boot; null: once `members` are reachable, or an operator discards their state. */
+  /** When the VM will boot, if `members` stay silent; null: once `members` are reachable, or an operator discards their state. */
   readonly bootAt: Milliseconds | null;
 }
 
@@ -203,6 +203,8 @@ export interface EnginePorts {
   readonly suspectPath?: ((peer: NodeId) => void) | undefined;
   /** Sends over the side channel, whose other end calls `onUrgent`. Absent: there is no side channel. */
   readonly sendUrgent?: ((peer: NodeId, bytes: Uint8Array) => void) | undefined;
+  /** Called when the local guest's adoption mark has changed, which its host shows to other members. */
+  readonly onMarked?: (() => void) | undefined;
   /** Records a decision of health monitoring, for operators to read later. */
   readonly decided: (verdict: Decided) => void;
   readonly announce: (event: Announcement) => void;

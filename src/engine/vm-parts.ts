@@ -148,7 +148,10 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
         requestTick,
         recordDisruption,
       },
-      mark: (mark) => guest?.survival?.mark(mark),
+      mark: (mark) => {
+        guest?.survival?.mark(mark);
+        ports.onMarked?.();
+      },
     },
   );
   const adoption = new Adoption(options, {

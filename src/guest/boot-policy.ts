@@ -57,8 +57,13 @@ export interface BootPolicyOptions {
   readonly fillWaitMs: number;
   /** The guest counts as ready after a time, and does not report it. */
   readonly isReadyByTimer?: boolean;
-  /** How long input waits for members that have not reported, since they may have a guest too. */
+  /**
+   * How long input waits for members that have not reported, since they may have a guest too, and how long a
+   * boot waits for the disks that served last.
+   */
   readonly rebootWaitMs: number;
+  /** How long a boot waits for a member that may have an in-sync guest, while its host shows none. */
+  readonly silentMemberWaitMs: number;
   /** How long to wait for the other guests once a quorum is ready. */
   readonly quorumReadyWaitMs: number;
   /** The delay between boots in a crash loop. It doubles from `againMinMs` up to `againMaxMs`. */

@@ -37,8 +37,13 @@ export interface MemberFacts {
    * has none (holders.ts); 0: it has no guest.
    */
   readonly mayHoldSince: Op;
-  /** The member has been unreachable for so long that a VM with disks may boot without it. */
+  /** The member has been unreachable for so long that other in-sync disks may boot in place of its own. */
   readonly overdue: boolean;
+  /**
+   * The member has been unreachable, and its host has shown no guest (shown-guests.ts), for so long that a VM
+   * with disks may boot without that guest.
+   */
+  readonly guestOverdue: boolean;
   /** This primary cannot bring the member's log up to date, so the member cannot become primary either. */
   readonly apart: boolean;
 }

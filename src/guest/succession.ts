@@ -5,7 +5,8 @@
  *   1. A guest of the in-sync set serves. src/health decides which one.
  *   2. While an unreachable member may have such a guest, the VM waits for that member.
  *   3. If no such guest is left, a VM with disks boots from disks that hold every acknowledged write
- *      (disk-origin.ts), or waits for them. If such disks are available, the wait of rule 2 times out.
+ *      (disk-origin.ts), or waits for them. If such disks are available, the wait of rule 2 times out,
+ *      unless the member's host still shows its guest (shown-guests.ts).
  *   4. A VM without disks boots empty only when no guest at all is left. An operator decides whether to
  *      continue with a stale guest.
  */
@@ -55,8 +56,8 @@ export function decideSuccession(facts: SuccessionFacts): Succession {
 
 function fromDisks(origin: DiskOrigin, members: readonly RankedMember[]): Succession {
   assert(origin.member === null || origin.awaited.length === 0, 'disks that are proven wait for nobody');
-  const mayBeInSync = ({ rank, set, overdue }: RankedMember): boolean =>
-    rank === 'unknown' && set !== 'out' && !(overdue && origin.member !== null);
+  const mayBeInSync = ({ rank, set, guestOverdue }: RankedMember): boolean =>
+    rank === 'unknown' && set !== 'out' && !(guestOverdue && origin.member !== null);
   const awaited = members.filter(
     (member) => (mayBeInSync(member) && !origin.chosen) || origin.awaited.includes(member.node),
   );

@@ -338,8 +338,12 @@ export const defaultBounds = {
   /** How long a guest that starts waits for room for its memory, and how often it looks. */
   guestMemoryWaitMs: 2_000,
   guestMemoryRetryMs: 100,
-  /** How long input, and a boot from the disks, wait for a silent member: it may have a guest, or newer disks. */
+  /** How long input waits for a member that has not reported, and a boot for the disks that served last. */
   rebootWaitMs: 10_000,
+  /** How long a boot waits for a member that may have an in-sync guest, while its host shows none. */
+  silentMemberWaitMs: 60_000,
+  /** Between two instructions of a daemon to its beacon, and between two signals of the beacon. */
+  beaconMs: 1_000,
   /** Between two boots when guests end soon after each: doubles from the first to the second. */
   bootAgainMinMs: 2_000,
   bootAgainMaxMs: 60_000,

@@ -11,6 +11,12 @@ export interface GuestMark {
   readonly pressed?: true | undefined;
 }
 
+/** A guest that its host shows to the members that its daemon does not reach. */
+export interface ShownGuest {
+  /** null: it is a backup's guest, which cannot outlive its daemon. */
+  readonly mark: Pick<GuestMark, 'view' | 'bootOp'> | null;
+}
+
 export interface GuestCallbacks {
   /** No earlier guest runs any more, and the new one has not been started. `links`: the sockets of one that is adopted. */
   readonly onEmpty: (links?: readonly number[]) => void;

@@ -5,7 +5,7 @@ import { whyNoVolumes } from '../../cluster/faults/volumes.js';
 import { whyNoNamespaces } from '../support/network.js';
 import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';
-import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
+import { lastCopy, lastGuestWaits, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
 import { allDaemonsDie, initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
 import {
   auditPasses,
@@ -16,6 +16,7 @@ import {
   writeBurst,
 } from '../support/steps/passive.js';
 import { syncBesideWaiter } from '../support/steps/waiting.js';
+import { silentMemberMs } from '../support/timing.js';
 
 const timeout = 1_200_000;
 /** A writer that never pauses takes the cores from other tests. long/lifecycle/default has one. */
@@ -29,6 +30,7 @@ void t.test(
     const bed = await Bed.start(t, ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M'], {
       volumes: true,
       thinkMs,
+      prepare: (cluster) => cluster.configure(() => ({ timeouts: { silentMemberMs } })),
     });
     await bed.run(t, {
       'output is committed by the stream, without sessions': streamCommits,
@@ -38,6 +40,7 @@ void t.test(
       'a burst of writes larger than the staging memory': writeBurst,
       'daily operations': dailyOperations,
       'all daemons die': allDaemonsDie,
+      'a guest without a daemon is waited for': lastGuestWaits,
       "the primary's QEMU dies": qemuDies,
       "the primary's QEMU hangs": qemuHangs,
       'an initial sync continues under another primary': initialSyncContinues,

@@ -50,6 +50,15 @@ export const coreFaults: readonly CoreFault[] = [
     finds: rollback,
   },
   {
+    name: 'a guest that its host shows is not waited for',
+    module: 'shown-guests',
+    right: 'this.shownAt.set(member, now)',
+    wrong: 'undefined',
+    episode: { daemons: 'the daemon of the last guest starts late' },
+    world: deployment,
+    finds: /boot/,
+  },
+  {
     name: 'a restored directory is not noticed',
     module: 'disk-origin',
     right: 'server === self && !chosen && forgotten',

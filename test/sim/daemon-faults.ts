@@ -18,7 +18,7 @@ export function crash(drill: Drill, nodes: readonly SimNode[]): void {
   for (const node of nodes) drill.world.killDaemon(node);
 }
 
-/** In any order. All are back before a majority gives up waiting for a silent member, and boots. */
+/** In any order. */
 async function startInTurn(drill: Drill): Promise<void> {
   const { random, world } = drill;
   const startsApartMs = world.seated.length > 3 ? 150 : 400;
@@ -119,13 +119,49 @@ async function adoptionStalls(drill: Drill, how: 'silent' | 'hangs' | 'fails'): 
     world.setFaults(node, how === 'silent' ? { hypervisorHangs: true } : { adoptionFails: true });
   drill.startAll();
   if (how === 'hangs') world.setFaults(node, { hypervisorHangs: true });
-  await drill.pass(limits.namedMs + random.below(2 * bootTimes.rebootWaitMs));
+  await drill.pass(limits.namedMs + random.below(2 * bootTimes.silentMemberWaitMs));
   const isNamed = (primary: SimNode): boolean =>
     engine.verdictOf(primary)?.members.find((one) => one.node === node.id)?.reason !== undefined;
   await drill.until('the verdict does not say what the VM waits for', () => drill.alive.some(isNamed));
   world.setFaults(node, { hypervisorHangs: false, adoptionFails: false });
   if (how !== 'silent') return;
   crash(drill, [node]);
+  drill.start(node);
+}
+
+/**
+ * The others run for longer than they wait for a silent member, while the daemon of the last guest is stopped or
+ * hangs. Returns its member, and the primary that waits for it.
+ */
+async function lastGuestIsAwaited(drill: Drill, how: 'stopped' | 'hung'): Promise<[SimNode, SimNode]> {
+  const node = await orphanLastGuest(drill);
+  if (how === 'hung') {
+    drill.start(node);
+    node.paused = true;
+  }
+  for (const other of drill.world.seated) if (other !== node && !other.alive) drill.start(other);
+  await drill.pass(2 * bootTimes.silentMemberWaitMs);
+  const waits = (other: SimNode): boolean => other !== node && engine.showsGuest(other, node.id);
+  await drill.until('no primary waits for the guest that is shown', () => drill.alive.some(waits));
+  return [node, drill.alive.find(waits)!];
+}
+
+async function returnsLate(drill: Drill, how: 'stopped' | 'hung'): Promise<void> {
+  const [node] = await lastGuestIsAwaited(drill, how);
+  if (how === 'stopped') drill.start(node);
+  else node.paused = false;
+}
+
+/** The VM boots from a backup's disks if they are in sync, and otherwise when the member is back. */
+async function shownGuestIsLost(drill: Drill, how: 'exits' | 'given up'): Promise<void> {
+  const { world } = drill;
+  const [node, primary] = await lastGuestIsAwaited(drill, 'stopped');
+  const hasOtherDisks = primary.engine!.vm.roster.survey().origin?.member != null;
+  drill.judge.allowBoot();
+  world.onOrder(node);
+  if (how === 'exits' || !hasOtherDisks) world.endOrphan(node);
+  else assert(engine.boot(primary, null) === null, 'in-sync disks boot without a choice of the operator');
+  if (hasOtherDisks) await drill.until('the VM does not boot', () => drill.alive.some(engine.guestRuns));
   drill.start(node);
 }
 
@@ -178,6 +214,10 @@ export const daemonFaults = {
   'the adoption fails for a while': (drill) => adoptionStalls(drill, 'fails'),
   'an adoption while output is held': adoptionUnderHold,
   'an image is edited beside its paused guest': imageIsEdited,
+  'the daemon of the last guest starts late': (drill) => returnsLate(drill, 'stopped'),
+  'the daemon of the last guest hangs in its start': (drill) => returnsLate(drill, 'hung'),
+  'the guest that is waited for exits': (drill) => shownGuestIsLost(drill, 'exits'),
+  'the guest that is waited for is given up': (drill) => shownGuestIsLost(drill, 'given up'),
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;
 
 export type DaemonFault = keyof typeof daemonFaults;

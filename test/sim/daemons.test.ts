@@ -10,6 +10,8 @@ const booting: readonly string[] = [
   'only a stale guest outlives its daemon',
   'an adoption while output is held',
   'an image is edited beside its paused guest',
+  'the guest that is waited for exits',
+  'the guest that is waited for is given up',
 ];
 
 for (const [seed, daemons] of daemonFaultNames.entries()) {

@@ -173,6 +173,7 @@ export function makeEngine(
           Object.assign(node.machine, { configured, restarts: true });
         },
       },
+      onMarked: () => world.beacons.instruct(node),
       suspectPath: (peer) => world.paths?.suspect(id, peer),
       sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
       volumes: {
@@ -345,6 +346,14 @@ export function describe({ engine }: SimNode): string {
 /** The members without which the VM does not go on, unless an operator gives them up. */
 export function awaited(node: SimNode): readonly NodeId[] {
   return node.engine?.vm.admin.status.bootWait?.members ?? [];
+}
+
+/** Whether the primary waits for the member without a limit, because its host shows its guest. */
+export function showsGuest(primary: SimNode, member: NodeId): boolean {
+  const { roster, admin } = engineOf(primary).vm;
+  return (
+    awaited(primary).includes(member) && roster.showsGuest(member) && admin.status.bootWait?.bootAt === null
+  );
 }
 
 // ---- admin requests

@@ -63,7 +63,7 @@ export function configOf(options: WorldOptions, clone: boolean): ClusterConfig {
 
 /** Everything takes less time than where people wait for it. */
 export const bootTimes = {
-  ...{ firstBootWaitMs: 300, rebootWaitMs: 600, quorumReadyWaitMs: 50 },
+  ...{ firstBootWaitMs: 300, rebootWaitMs: 600, silentMemberWaitMs: 1200, quorumReadyWaitMs: 50 },
   ...{ fillWaitMs: 1500, againMinMs: 50, againMaxMs: 400 },
 } as const;
 

@@ -89,7 +89,7 @@ async function inTurn(
   }
 }
 
-/** A majority cannot tell the last guest's host from a dead one, so its port has to return within `rebootWaitMs`. */
+/** A majority cannot tell the last guest's host from a dead one, so its port has to return within `silentMemberWaitMs`. */
 async function switchReturnsLast(drill: Drill, primary: SimNode, forMs: number): Promise<void> {
   const { world, backups } = drill;
   for (const node of world.seated) drill.isolate(node, true);
@@ -103,7 +103,7 @@ async function switchReturnsLast(drill: Drill, primary: SimNode, forMs: number):
     drill,
     world.nodes.filter((node) => node !== primary),
   );
-  await drill.pass(0.8 * bootTimes.rebootWaitMs);
+  await drill.pass(0.8 * bootTimes.silentMemberWaitMs);
   mend(drill);
 }
 

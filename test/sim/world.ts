@@ -27,6 +27,7 @@ import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
 import type { VolumeState } from '../../src/ports/volumes.js';
 import { loadTestAddon } from '../support/test-addon.js';
+import { Beacons } from './beacons.js';
 import { firstMachine } from './devices.js';
 import type { HostMachine } from './devices.js';
 import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
@@ -184,6 +185,7 @@ export class World {
   private readonly links = new Map<number, Link>();
   private readonly delays: LinkDelays;
   readonly sideChannel: SideChannel;
+  readonly beacons = new Beacons(this);
   /** null: each pair of members has one path. */
   paths: SimPaths | null = null;
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
@@ -688,6 +690,7 @@ export class World {
     this.nowNs += stepNs;
     this.paths?.step();
     this.connectDue();
+    this.beacons.step();
     const order = [...this.nodes.keys()];
     for (let i = order.length - 1; i > 0; i--) {
       const j = this.random.below(i + 1);

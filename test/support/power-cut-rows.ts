@@ -23,6 +23,7 @@ import { falcon, LiveCluster } from './live-cluster.js';
 import { whyNoNamespaces } from './network.js';
 import { cutPower, mountVolumes } from './power-cut.js';
 import { withProtection } from './steps/bed.js';
+import { silentMemberMs } from './timing.js';
 
 const timeout = 3_000_000;
 const bootMs = 300_000;
@@ -138,6 +139,7 @@ export function testPowerCuts(series: string): void {
       const guest = execFileSync(join(repositoryRoot, 'test/hardware/build'), { encoding: 'utf8' }).trim();
       const cluster = await makeCluster(t, guest);
       cluster.configure((config) => ({
+        timeouts: { silentMemberMs },
         nodes: config.nodes.map((node, index) => ({ ...node, vm: index < 2 })),
         vm: { ...qemuVmOf(config), qemu, port: 23 },
       }));

@@ -2,6 +2,9 @@
 import { defaultTiming } from '../../src/api/config/config.js';
 import type { TimingConfig } from '../../src/api/config/config.js';
 
+/** `timeouts.silentMemberMs`, for tests that wait for it or beyond it. */
+export const silentMemberMs = 5000;
+
 /**
  * For tests that expect the primary to stay. With the defaults, a scheduling delay of 60 ms rightly starts an
  * election. These timeouts cannot be infinite, because the tests also wait for elections.

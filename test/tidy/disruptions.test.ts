@@ -46,11 +46,8 @@ const callers: Readonly<Record<string, readonly string[]>> = {
     ...['engine/sessions/passive-guest', 'engine/sessions/resync-target-steps'],
   ],
   [`${keeper}#quarantine`]: ['engine/vm/guard'],
-  'api/host/end-orphan#endOrphan': [
-    'api/host/lifecycle',
-    'daemon/setup/guest',
-    'operations/lifecycle/leaving',
-  ],
+  'api/host/end-orphan#endOrphan': ['api/host/lifecycle', 'operations/lifecycle/leaving'],
+  'api/host/end-orphan#endOrphanedGuest': ['daemon/setup/guest'],
   'api/host/lifecycle#stopDaemons': ['hosts/launch', 'hosts/local-host', 'operations/lifecycle/retire'],
   'hosts/local-host#tidyHost': ['hosts/leave'],
   // These are an operator's order.

@@ -48,6 +48,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   },
   'src/daemon': {
     observe: [],
+    beacon: [],
     console: [],
     setup: ['observe'],
     state: ['setup'],

@@ -17,6 +17,7 @@ const options: BootPolicyOptions = {
   firstBootWaitMs: 300,
   fillWaitMs: 5000,
   rebootWaitMs: 600,
+  silentMemberWaitMs: 3600,
   quorumReadyWaitMs: 100,
   againMinMs: 100,
   againMaxMs: 1000,

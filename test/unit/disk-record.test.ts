@@ -93,6 +93,7 @@ class Members {
       node,
       witness: this.witnesses.includes(node),
       overdue: false,
+      guestOverdue: false,
       report: node === self ? { ...this.report(self), view } : (this.peers[self]!.reports.get(node) ?? null),
     }));
     const { member, awaited } = diskOrigin(self, view, facts, { op: 0, members: [], halted: false });

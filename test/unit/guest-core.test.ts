@@ -98,7 +98,15 @@ void t.test('an in-sync backup still protects the VM while it loads a checkpoint
   const toleratedWith = (backup: Bench): number => {
     const members = [new Bench(...booted), backup, new Bench()].map(({ keeper }, node) => {
       const report = { ...noGuest, ...keeper.summary };
-      const facts = { node, report, witness: node === 2, mayHoldSince: 2, overdue: false, apart: false };
+      const facts = {
+        node,
+        report,
+        witness: node === 2,
+        mayHoldSince: 2,
+        overdue: false,
+        guestOverdue: false,
+        apart: false,
+      };
       return { ...facts, set: 'in', rank: failoverRank({ ...facts, set: 'in' }, 2) } as const;
     });
     const settings = { proposed: null, outage: null, whenUnprotected: 'serve' } as const;

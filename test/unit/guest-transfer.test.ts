@@ -127,6 +127,7 @@ class Bench {
           mode,
           firstBootWaitMs: 1,
           rebootWaitMs: 1,
+          silentMemberWaitMs: 1,
           quorumReadyWaitMs: 1,
           fillWaitMs: 1,
           againMinMs: 1,

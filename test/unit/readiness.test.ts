@@ -27,7 +27,15 @@ function verdict(members: readonly Member[], more: Partial<ProtectionFacts> = {}
   return protection({
     self: 0,
     members: members.map((member, node) => {
-      const facts = { node, set: 'in', mayHoldSince: 0, apart: false, overdue: false, ...member } as const;
+      const facts = {
+        node,
+        set: 'in',
+        mayHoldSince: 0,
+        apart: false,
+        overdue: false,
+        guestOverdue: false,
+        ...member,
+      } as const;
       return { ...facts, rank: failoverRank(facts, 2) };
     }),
     following: [...members.keys()],
@@ -135,7 +143,15 @@ void t.test('a backup that is in sync and not ready holds up no output', async (
 
 void t.test('a resync that hangs outside the in-sync set holds up no boot', async (t) => {
   const report = { ...noGuest, phase: 'applying', faults: ['LOG_VOLUME_FAILED'] } as const;
-  const facts = { node: 1, witness: false, report, mayHoldSince: 0, overdue: false, apart: false };
+  const facts = {
+    node: 1,
+    witness: false,
+    report,
+    mayHoldSince: 0,
+    overdue: false,
+    guestOverdue: false,
+    apart: false,
+  };
   t.equal(failoverRank({ ...facts, set: 'out' }, 0), 'none');
   t.equal(failoverRank({ ...facts, set: 'in' }, 0), 'pending');
 });

@@ -34,7 +34,7 @@ class Host {
 
 function member(node: number, report: Partial<GuestReport> = { phase: 'running' }): RankedMember {
   const rank = report.phase === 'running' ? 'eligible' : 'none';
-  const facts = { witness: false, mayHoldSince: 0, overdue: false, apart: false };
+  const facts = { witness: false, mayHoldSince: 0, overdue: false, guestOverdue: false, apart: false };
   return { node, rank, set: 'in', report: { ...noGuest, ...report }, ...facts };
 }
 

@@ -30,6 +30,7 @@ function ranked(members: Member[]) {
       mayHoldSince: 5,
       apart: false,
       overdue: false,
+      guestOverdue: false,
       ...member,
     };
     return { ...facts, rank: failoverRank(facts, 2) };

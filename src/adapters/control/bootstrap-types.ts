@@ -4,6 +4,7 @@ import type { CpuReport } from '../../lib/cpu.js';
 import type { ErrorCode } from '../../lib/errors.js';
 import type { Range } from '../../lib/formats.js';
 import type { Path } from '../../paths/pairs.js';
+import type { ShownGuest } from '../../ports/guest.js';
 import type { Membership } from '../../wire/membership.js';
 import type { Terms } from './hello.js';
 
@@ -94,6 +95,8 @@ export interface BootstrapOptions {
   takeStream?(fd: number, head: Uint8Array): void;
   /** A message that the peer has passed to `send`. */
   onUrgent?(peer: number, message: Uint8Array): void;
+  /** The peer's host shows its guest, because its daemon does not reach this member. */
+  onGuestShown?(peer: number, guest: ShownGuest): void;
   /** A new fabric connection must replace any existing one. */
   onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array, route: Route): void;
   /** The peer has reconnected, and both sides still have the same fabric connection. */

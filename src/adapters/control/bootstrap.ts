@@ -159,6 +159,11 @@ export class Bootstrap {
       link.write(framed(message));
   }
 
+  /** The secret that this member dials with. */
+  get secret(): Uint8Array {
+    return this.secrets[0]!;
+  }
+
   /** For connections from now on. */
   setSecrets(secret: Uint8Array, alsoAccepted: readonly Uint8Array[]): void {
     this.secrets = [secret, ...alsoAccepted];
@@ -292,7 +297,7 @@ export class Bootstrap {
   }
 
   private openTls(destination: Destination, suffix = ''): TLSSocket {
-    const secret = this.secrets[0]!;
+    const { secret } = this;
     const socket = dialTls(destination, secret, bootstrapIdentity(this.options.cluster, secret) + suffix);
     this.track(socket);
     return socket;

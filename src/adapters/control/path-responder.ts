@@ -1,20 +1,31 @@
-/** Answers the probes of the members that dial this one, and keeps what they have found. */
+/** Answers the probes of the members that dial this one, and keeps what they have found. It also receives guest signals. */
 import type { TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
 import { reversed } from '../../paths/pairs.js';
+import { isGuestSignal } from './guest-signal.js';
+import type { GuestSignal } from './guest-signal.js';
 import { isProbe, readFromPath, sendOnPath } from './probe-messages.js';
 import type { Probe, ProbedPath } from './probe-messages.js';
 
+export interface ResponderPorts {
+  rerouting(peer: number): void;
+  guestShown(signal: GuestSignal): void;
+}
+
+function isMessage(value: unknown): value is Probe | GuestSignal {
+  return isProbe(value) || isGuestSignal(value);
+}
+
 export class PathResponder {
-  private readonly rerouting: (peer: number) => void;
+  private readonly ports: ResponderPorts;
   /** Each socket, with the member that probes over it; null: not identified yet. */
   private readonly sockets = new Map<TLSSocket, number | null>();
   private readonly newest = new Map<number, { readonly probe: Probe; readonly at: number }>();
   private readonly suspectedAt = new Map<number, number>();
 
-  constructor(rerouting: (peer: number) => void) {
-    this.rerouting = rerouting;
+  constructor(ports: ResponderPorts) {
+    this.ports = ports;
   }
 
   take(socket: TLSSocket): void {
@@ -24,12 +35,10 @@ export class PathResponder {
     socket.setTimeout(2 * bounds.pathDownMs, () => socket.destroy());
     socket.on('error', () => socket.destroy());
     socket.once('close', () => this.sockets.delete(socket));
-    readFromPath(socket, isProbe, (probe) => {
-      sendOnPath(socket, probe.sentAt);
-      if (probe.node >= bounds.nodesMax) return;
-      this.sockets.set(socket, probe.node);
-      this.newest.set(probe.node, { probe, at: performance.now() });
-      if (probe.rerouting) this.rerouting(probe.node);
+    readFromPath(socket, isMessage, (message) => {
+      if (isProbe(message)) return this.onProbe(socket, message);
+      this.ports.guestShown(message);
+      socket.destroy();
     });
   }
 
@@ -46,5 +55,13 @@ export class PathResponder {
     if (now - (this.suspectedAt.get(peer) ?? -Infinity) < bounds.pathSuspicionMs / 4) return;
     this.suspectedAt.set(peer, now);
     for (const [socket, node] of this.sockets) if (node === peer) sendOnPath(socket, 'silent');
+  }
+
+  private onProbe(socket: TLSSocket, probe: Probe): void {
+    sendOnPath(socket, probe.sentAt);
+    if (probe.node >= bounds.nodesMax) return;
+    this.sockets.set(socket, probe.node);
+    this.newest.set(probe.node, { probe, at: performance.now() });
+    if (probe.rerouting) this.ports.rerouting(probe.node);
   }
 }

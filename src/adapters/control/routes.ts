@@ -35,7 +35,14 @@ export class Routes {
   constructor(options: BootstrapOptions, ports: RoutesPorts) {
     this.options = options;
     this.ports = ports;
-    this.responder = new PathResponder((peer) => options.onRerouting?.(peer));
+    this.responder = new PathResponder({
+      rerouting: (peer) => options.onRerouting?.(peer),
+      guestShown: ({ node, name, incarnation, mark }) => {
+        const member = this.pairs.get(node)?.member;
+        if (member?.name === name && member.incarnation === incarnation)
+          options.onGuestShown?.(node, { mark });
+      },
+    });
     const recovered = (peer: number): void => {
       if (this.inUse.get(peer)?.path?.isFallback !== true) ports.redial(peer, false);
     };

@@ -69,6 +69,8 @@ export interface AwaitedMember {
   readonly wholeAt: string | null;
   /** The content of its disk images; null: not reported, or the VM has none. */
   readonly disks: DiskContent | null;
+  /** Its daemon is unreachable, but its host shows that its guest still exists. */
+  readonly showsGuest?: true;
 }
 
 /** A primary that knows of no guest. */
@@ -81,7 +83,7 @@ export interface BootWaitStatus {
    * the last consistent guest.
    */
   readonly members: readonly AwaitedMember[];
-  /** When the guests will boot; null: it waits for `members`. */
+  /** When the guests will boot, if `members` stay silent; null: it waits for them without a limit. */
   readonly bootAt: string | null;
   /** The number of consecutive boots in quick succession. */
   readonly boots: number;

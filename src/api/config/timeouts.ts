@@ -64,6 +64,13 @@ export const timeoutSettings = {
     extends: ['rebootWaitMs'],
     description: 'How long the first primary waits for missing members before it boots the guest.',
   },
+  silentMemberMs: {
+    bound: 'silentMemberWaitMs',
+    min: 5 * second,
+    max: 60 * minute,
+    description:
+      'How long the VM waits for an unreachable member that may have the last in-sync guest, before it boots from in-sync disks. A member whose host still shows that guest is waited for without a limit.',
+  },
   initialSyncMs: {
     bound: 'fillWaitMs',
     min: second,

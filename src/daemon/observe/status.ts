@@ -266,6 +266,7 @@ function bootWaitStatus(
         trouble: trouble === null ? null : { ...trouble, at: wallTime(trouble.at, now) },
         wholeAt: time(peers.guestRanAt.get(member) ?? null),
         disks: disks && (member === self ? disks.note.content : (peers.reports.get(member)?.disks ?? null)),
+        ...(engine.vm.roster.showsGuest(member) && { showsGuest: true as const }),
       };
     }),
     bootAt: time(wait.bootAt),

@@ -25,6 +25,9 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       fillWaitMs: bounds.fillWaitMs,
       isReadyByTimer: vm.kind === 'qemu' && (vm.ready === 'started' || vm.ready === 'port'),
       rebootWaitMs: bounds.rebootWaitMs,
+      // `timeouts.firstBootMs` lengthens the default too.
+      silentMemberWaitMs:
+        config.timeouts?.silentMemberMs ?? Math.max(bounds.silentMemberWaitMs, bounds.rebootWaitMs),
       quorumReadyWaitMs: vm.kind === 'qemu' ? vm.quorumReadyWaitMs : 0,
       againMinMs: bounds.bootAgainMinMs,
       againMaxMs: bounds.bootAgainMaxMs,

@@ -18,7 +18,7 @@ import { QemuGuest } from '../../adapters/qemu/qemu.js';
 import { SilentGuest } from '../../adapters/qemu/silent-guest.js';
 import type { SilentOptions } from '../../adapters/qemu/silent-guest.js';
 import type { OrphanWrites } from '../../adapters/disks/fingerprint.js';
-import { endOrphan } from '../../api/host/end-orphan.js';
+import { endOrphanedGuest } from '../../api/host/end-orphan.js';
 import { guestIdentity } from '../../api/host/guest-identity.js';
 import { noGuest } from '../../api/host/lifecycle.js';
 import { bounds } from '../../lib/bounds.js';
@@ -72,7 +72,7 @@ export async function inherit(cluster: Cluster, node: NodeConfig, restart: () =>
   const place = { ...guestIdentity(cluster, node.name), orphanSocket };
   const runsQemu = node.vm && cluster.config.vm.kind === 'qemu';
   const found = runsQemu ? await takeOrphan(place, bounds.orphanAnswerMs) : null;
-  if (runsQemu && found === null) await endOrphan(cluster, node.name, noGuest);
+  if (runsQemu && found === null) await endOrphanedGuest(cluster, node.name, noGuest);
   const orphan = found !== null && 'fds' in found ? found : null;
   return {
     orphan,

@@ -28,7 +28,7 @@ const briefMs = 1000;
 export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
   readonly plane: Pick<DataPlane, 'propose'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'runs' | 'send'>;
-  readonly roster: Pick<Roster, 'holders' | 'survey'>;
+  readonly roster: Pick<Roster, 'holders' | 'survey' | 'showsGuest' | 'guestOverdueAt'>;
   /** null: the VM has no disks. */
   readonly disks: Pick<DiskRecord, 'choose'> | null;
   readonly shape: Pick<ShapeChange, 'precedesBoot'>;
@@ -233,6 +233,16 @@ export class Boots {
     if (logged && this.waiting?.logged !== true)
       this.ports.log('warn', 'the VM waits for members that may have its newest state', { members });
     const guest = stale.length > 0 ? 'behind' : 'none';
-    this.waiting = { guest, since, members, bootAt: members.length > 0 ? null : backOffUntil, logged };
+    const bootAt = members.length > 0 ? this.endOfWait(members, facts.survey) : backOffUntil;
+    this.waiting = { guest, since, members, bootAt, logged };
+  }
+
+  /** When the VM boots without the `awaited` members, if they stay silent; null: the wait has no limit. */
+  private endOfWait(awaited: readonly NodeId[], { origin, members }: Survey): Milliseconds | null {
+    const { roster } = this.ports;
+    const isSilent = (member: NodeId): boolean =>
+      members.some(({ node, report }) => node === member && report === null) && !roster.showsGuest(member);
+    if (origin?.member == null || !awaited.every(isSilent)) return null;
+    return Math.max(...awaited.map((member) => roster.guestOverdueAt(member)));
   }
 }

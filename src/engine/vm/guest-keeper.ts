@@ -6,12 +6,13 @@ import type { Milliseconds } from '../../consensus/types.js';
 import { GuestCore } from '../../guest/core.js';
 import type { GuestSummary, VmHistory } from '../../guest/core.js';
 import type { EndReason, FreezeReason, RecordDisruption } from '../../guest/disruptions.js';
+import { guestToShow } from '../../guest/shown-guests.js';
 import type { GuestState, Quarantined } from '../../guest/state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import type { GuestCallbacks, GuestMark, GuestRunner } from '../../ports/guest.js';
+import type { GuestCallbacks, GuestMark, GuestRunner, ShownGuest } from '../../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
@@ -73,6 +74,11 @@ export class GuestKeeper {
 
   get mark(): GuestMark | null {
     return this.core.mark;
+  }
+
+  /** What this host shows to the members that its daemon does not reach; null: nothing. */
+  get shown(): ShownGuest | null {
+    return guestToShow(this.state, this.mark);
   }
 
   get runs(): boolean {

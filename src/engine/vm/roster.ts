@@ -13,13 +13,17 @@ import { hasMember, InSyncSet, maskOf } from '../../guest/in-sync.js';
 import { majorityOf } from '../../guest/protection.js';
 import { failoverRank, isInSync } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
+import { ShownGuests } from '../../guest/shown-guests.js';
+import type { StampedEntry } from '../../guest/shown-guests.js';
 import { decideSuccession } from '../../guest/succession.js';
 import type { Succession } from '../../guest/succession.js';
 import { UnloggedInput } from '../../guest/unlogged-input.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DataPlane } from '../../ports/data-plane.js';
+import type { ShownGuest } from '../../ports/guest.js';
 import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport } from '../../wire/engine-mail.js';
+import { viewOfOp } from '../../wire/view-table.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
@@ -54,6 +58,7 @@ export class Roster {
   readonly inSync: InSyncSet;
   readonly bootable: BootableSets;
   readonly unlogged = new UnloggedInput();
+  private readonly shown: ShownGuests;
   /**
    * `countedAt`: when each member last had a valid report.
    * `watch`: since when this process has been part of a majority without a stall, and when it last checked.
@@ -72,6 +77,13 @@ export class Roster {
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
     this.bootable = new BootableSets(options.setEntries ?? []);
+    this.shown = new ShownGuests(
+      (options.setEntries ?? []).map(({ kind, op }) => ({
+        kind,
+        op,
+        view: viewOfOp(options.tail.table, op),
+      })),
+    );
     this.watch = { since: ports.now(), at: ports.now() };
     this.retainBootableEntry();
   }
@@ -85,14 +97,16 @@ export class Roster {
     if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
     this.holders.follows(agreeOp, restarts);
     this.bootable.follows(agreeOp, restarts);
+    this.shown.follows(agreeOp);
     this.retainBootableEntry();
   }
 
   /** Handles a committed entry. `proposer`: the primary of the entry's view; null: unknown. */
-  onEntry(entry: LoggedEntry, proposer: NodeId | null): void {
+  onEntry(entry: LoggedEntry & StampedEntry, proposer: NodeId | null): void {
     const before = this.bootable.neededOp;
     this.holders.onEntry(entry, proposer);
     this.bootable.onEntry(entry);
+    this.shown.onEntry(entry);
     if (this.bootable.neededOp !== before) this.retainBootableEntry();
   }
 
@@ -100,6 +114,26 @@ export class Roster {
     this.holders.onReport(member, report);
     this.inSync.onReport(report);
     this.ports.disks?.onReport(report);
+  }
+
+  /** Called when the host of `member` shows its guest, because its daemon does not reach this replica. */
+  onGuestShown(member: NodeId, guest: ShownGuest): void {
+    this.shown.onShown(this.ports.now(), member, guest, this.inSync.membership(member));
+  }
+
+  /** Whether the member is unreachable, and its host has lately shown a guest that may be the newest. */
+  showsGuest(member: NodeId): boolean {
+    const sinceMs = this.ports.now() - this.shown.lastShownAt(member);
+    return sinceMs <= this.options.boot.rebootWaitMs / 2 && !this.isReachable(member);
+  }
+
+  /** When the VM stops waiting for the member's guest, if the member stays silent. */
+  guestOverdueAt(member: NodeId): Milliseconds {
+    const { rebootWaitMs, silentMemberWaitMs } = this.options.boot;
+    const unreachableSince = this.unreachableSince(member);
+    // No guest outlives a halt of the VM, so only the member's disks are waited for.
+    if (this.bootable.current.halted) return unreachableSince + Math.min(rebootWaitMs, silentMemberWaitMs);
+    return Math.max(unreachableSince, this.shown.lastShownAt(member)) + silentMemberWaitMs;
   }
 
   /** Whether the link to the peer works in both directions. */
@@ -161,7 +195,7 @@ export class Roster {
     const { self, witnesses, members: voters } = this.options.core;
     const consensus = this.ports.consensus();
     const now = this.ports.now();
-    const { rebootWaitMs } = this.options.boot;
+    const { rebootWaitMs, silentMemberWaitMs } = this.options.boot;
     // Restart the wait for absent members while this replica is cut off or stalled: when a network recovers,
     // its ports come up seconds apart.
     const isCutOff = !this.isMajority((peer) => this.isReachable(peer));
@@ -182,7 +216,8 @@ export class Roster {
         set: this.inSync.membership(node),
         mayHoldSince: witnesses.includes(node) ? 0 : this.holders.mayHoldSince(node),
         apart: consensus.apart.includes(node),
-        overdue: now - Math.max(this.countedAt.get(node) ?? 0, this.watch.since) > rebootWaitMs,
+        overdue: now - this.unreachableSince(node) > Math.min(rebootWaitMs, silentMemberWaitMs),
+        guestOverdue: now > this.guestOverdueAt(node),
       };
       return Object.assign(facts, { rank: failoverRank(facts, keeper.history.endedOp) });
     });
@@ -205,6 +240,10 @@ export class Roster {
     const report = source === null ? undefined : this.ports.peers.reports.get(source);
     if (report?.bypassesLog === false) this.unlogged.loads(view, this.inSync.current?.view ?? null);
     else this.unlogged.loadsUnlogged();
+  }
+
+  private unreachableSince(member: NodeId): Milliseconds {
+    return Math.max(this.countedAt.get(member) ?? 0, this.watch.since);
   }
 
   private isMajority(counts: (peer: NodeId) => boolean): boolean {

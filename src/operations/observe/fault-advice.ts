@@ -9,7 +9,7 @@ import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered } from '../replicas.js';
 import { absenceAdvice } from './absence-advice.js';
-import { checkNetwork, directoryOnHosts, run, runWith, watch } from './advice.js';
+import { checkNetwork, combined, directoryOnHosts, run, runWith, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 import { concerns, leaderOf } from './survival.js';
 import { awaitedNames } from './wait-reasons.js';
@@ -82,12 +82,27 @@ export function verdictAdvice(sighting: Sighting, status: ReplicaStatus): Advice
     // It repairs what it can, and otherwise explains how to find out whose disk is right.
     return repair(concerns(verdict)) ?? runWith(sighting, leaderOf(status), 'verify', '--disks');
   if (outage !== 'waiting') return repair(concerns(verdict));
-  // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.
   const awaited = members.filter(
     ({ node, standing, reason }) =>
       awaitedNames(status).includes(node) && (standing === 'unreachable' || reason !== undefined),
   );
-  return repair(awaited) ?? run(sighting, 'status');
+  return combined(waitAdvice(sighting, status), repair(awaited) ?? run(sighting, 'status'));
+}
+
+/** `falcon boot` discards state, so it is named and is never the advised command. */
+function waitAdvice({ directory }: Sighting, { bootWait }: ReplicaStatus): Advice | null {
+  if (bootWait === null) return null;
+  const shown = bootWait.members.filter(({ showsGuest }) => showsGuest).map(({ name }) => name);
+  const boot = falconCommand('boot', directory);
+  if (shown.length > 0)
+    return {
+      action: `The guest still exists on ${listed(shown)}, and ${boot} gives up its memory and connections. To keep them, bring that falcond back`,
+    };
+  if (bootWait.bootAt === null) return null;
+  const silent = listed(bootWait.members.map(({ name }) => name));
+  return {
+    action: `The VM boots from in-sync disks at ${bootWait.bootAt}, or at once with ${boot}. To keep the guest's memory, bring ${silent} back first`,
+  };
 }
 
 function memberAdvice(

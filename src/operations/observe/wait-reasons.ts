@@ -31,6 +31,7 @@ export function bootWaitLines(
       : `${node} is primary, and no guest has run since ${wait.since}: ${names} may have the newest state`,
     ...wait.members.map((member) => `  ${awaitedLine(member)}`),
     `  The VM resumes when ${names} can be reached.`,
+    ...(wait.bootAt === null ? [] : [`  Otherwise it boots from in-sync disks at ${wait.bootAt}.`]),
     `  If that state is lost for good, ${wait.guest === 'behind' ? 'resume from an out-of-sync guest' : 'boot the VM'}, which may lose acknowledged writes: ${falconCommand('boot', directory)}`,
   ];
 }
@@ -56,7 +57,8 @@ export function awaitedNames({ bootWait }: ReplicaStatus): string[] {
   return bootWait?.members.map(({ name }) => name) ?? [];
 }
 
-export function awaitedLine({ name, connected, trouble, wholeAt, disks }: AwaitedMember): string {
+export function awaitedLine({ name, connected, trouble, wholeAt, disks, showsGuest }: AwaitedMember): string {
+  if (showsGuest === true) return `${name}: its falcond is unreachable, but its host still has the guest`;
   if (disks === 'outdated')
     return `${name}: its disks are outdated: consistent, but not the disks or the generation that the cluster recorded (restored or swapped?)`;
   if (disks !== null && disks !== 'whole')

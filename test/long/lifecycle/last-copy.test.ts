@@ -6,11 +6,11 @@ import t from 'tap';
 
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
-import { bounds } from '../../../src/lib/bounds.js';
 import { sleep } from '../../../src/lib/time.js';
 import { LiveCluster, falcon, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { expectServed } from '../../support/serving.js';
+import { silentMemberMs } from '../../support/timing.js';
 
 type Test = Parameters<Parameters<typeof t.test>[0]>[0];
 
@@ -22,6 +22,7 @@ t.setTimeout(590_000);
 
 t.test('the last copy of a VM', skip, async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'last', '--fabric', 'tcp');
+  cluster.configure(() => ({ timeouts: { silentMemberMs } }));
   t.match(await cluster.up(), { status: 0 });
 
   const allWhole = async (t: Test): Promise<void> => {
@@ -53,7 +54,7 @@ t.test('the last copy of a VM', skip, async (t) => {
     const client = await begin(t, 41);
     await client.say('rest', answerMs);
     const holder = await leaveItAlone(t);
-    await sleep(bounds.rebootWaitMs + 3000);
+    await sleep(silentMemberMs + 3000);
     const waits = await waiter(holder.node);
     t.match(waits, { gate: 'closed', bootWait: { bootAt: null, members: [{ name: holder.node }] } });
     for (const one of await cluster.replicas())

@@ -7,7 +7,7 @@ import { Session } from '../../../cluster/chaos/programs.js';
 import { reach } from '../../../cluster/demo/stage.js';
 import { hang } from '../../../cluster/faults/gray-faults.js';
 import { fillVolume } from '../../../cluster/faults/volumes.js';
-import { bounds } from '../../../src/lib/bounds.js';
+import { timeoutOf } from '../../../src/api/config/timeouts.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import type { LiveCluster } from '../live-cluster.js';
@@ -85,7 +85,7 @@ export const lastCopy: Step = async (t, bed) => {
   for (const other of others) cluster.signalHost(other, 'SIGKILL');
   await waitUntil(async () => (await cluster.replicas()).length === 1, { timeoutMs: answerMs, everyMs: 50 });
   for (const { node } of others) t.match(await cluster.launch(node), { status: 0 });
-  await sleep(bounds.rebootWaitMs + 3000);
+  await sleep(timeoutOf(cluster.place.config, 'silentMemberMs') + 3000);
   for (const { node, guest } of await bed.backupsOf(holder))
     t.equal(guest.state, 'none', `${node} does not boot`);
   await bed.expectHealth(t, new RegExp(`waits for the newest state, last known on ${holder.node}`));
@@ -93,6 +93,25 @@ export const lastCopy: Step = async (t, bed) => {
   t.equal((await cluster.primary(holder.view, fillMs)).node, holder.node);
   await bed.client.say('write', answerMs);
   await bed.expectServed(t);
+};
+
+/** All daemons die. The backups return with disks that could boot, and the primary long after them. */
+export const lastGuestWaits: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const holder = await bed.protected();
+  const others = await bed.backupsOf(holder);
+  await Promise.all([holder, ...others].map((replica) => cluster.kill(replica)));
+  for (const { node } of others) t.match(await cluster.launch(node), { status: 0 });
+  const shown = `The guest still exists on ${holder.node}, and falcon boot \\S+ gives up its memory`;
+  await bed.expectHealth(t, new RegExp(`${shown}.*Run: falcon up \\S+ --node ${holder.node}`));
+  await sleep(timeoutOf(cluster.place.config, 'silentMemberMs') + 1000);
+  t.match(
+    (await cluster.replicas()).flatMap(({ bootWait }) => bootWait ?? []),
+    [{ bootAt: null, members: [{ name: holder.node, showsGuest: true }] }],
+  );
+  t.match(await cluster.launch(holder.node), { status: 0 });
+  await bed.expectServed(t);
+  t.equal((await bed.protected()).guest.pid, holder.guest.pid, 'the same QEMU serves');
 };
 
 /** All hosts lose their page caches in the middle of writes, and the primary's disk is destroyed. */
