@@ -51,6 +51,7 @@ export const vmFields: Readonly<Record<string, readonly string[]>> = {
     'qemuStartMs',
     'qmpRequestMs',
     'firstBootMs',
+    'silentMemberMs',
     'initialSyncMs',
     'backupLagMs',
     'checkpointPauseMs',
