@@ -83,6 +83,9 @@ export async function waitForService(
       return { text: healthLine(healthOf(place, rows)), code: exitCodes.failure, rows };
     const waits = longWait(place, rows);
     if (waits !== null) return waits;
+    // The primary limits the wait for a silent member (`timeouts.silentMemberMs`), and the boot follows it.
+    if (primary?.bootWait?.bootAt != null && primary.bootWait.members.length > 0)
+      end = monotonicMs() + limitMs;
     await failIfOneEnded(place, rows);
     // The VM serves, and the primary limits the wait for the initial sync (`timeouts.initialSyncMs`).
     if (open && primary.starting === true) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
@@ -255,7 +258,7 @@ function longWait(place: OpenCluster, rows: readonly StatusRow[]): Waited | null
   if (answered(rows).some(isBlocked) && primary !== null && verdictOf(primary).outage === 'waiting')
     return { text: healthLine(healthOf(place, rows)), code: exitCodes.timeout, rows };
   const wait = primary?.bootWait ?? null;
-  if (primary === null || wait === null || wait.members.length === 0) return null;
+  if (primary === null || wait === null || wait.members.length === 0 || wait.bootAt !== null) return null;
   if (Date.now() - Date.parse(wait.since) < bounds.guestWaitSaidMs) return null;
   return { text: bootWaitLines(directory, primary).join('\n').trim(), code: exitCodes.timeout, rows };
 }
