@@ -22,6 +22,12 @@ for (const [seed, daemons] of daemonFaultNames.entries()) {
   });
 }
 
+void t.test('a guest that is given up is not waited for by the member that boots', async (t) => {
+  // With this seed, the primary hands over to the member whose disks boot.
+  const episodes = [{ daemons: 'the guest that is waited for is given up' }] as const;
+  t.hasStrict(await runDrill(scriptedPlan(6, episodes, { members: 5, backups: 'passive' })), { boots: 2 });
+});
+
 void t.test('all daemons crash at each step of a handover', async (t) => {
   const steps = 24;
   const episodes = Array.from({ length: steps }, (_unused, step) => ({

@@ -201,11 +201,14 @@ export class Boots {
     discarded: readonly NodeId[],
     from: NodeId | null,
     view: View,
-    { origin }: Survey,
+    { origin, succession }: Survey,
   ): string | null {
     const { disks } = this.ports;
     if (from !== null)
       return disks === null ? 'it has no reachable guest with a consistent state' : disks.choose(from, view);
+    // Only this primary knows of the discarded guests. The choice also ends the wait of the member that boots.
+    const endsWait = succession.type === 'wait' && succession.members.every((one) => discarded.includes(one));
+    if (endsWait && disks !== null && origin?.member != null) return disks.choose(origin.member, view);
     const needed = origin?.awaited.some((member) => discarded.includes(member)) ?? false;
     return needed ? 'choose the disks that the VM boots from with --from' : null;
   }
