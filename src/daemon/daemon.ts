@@ -1,10 +1,9 @@
 /** One falcond: the steps that start it, and those that stop it. */
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
 import type { Logger } from 'pino';
 
 import { takeLock } from '../adapters/lock.js';
-import type { Lock } from '../adapters/lock.js';
 import { refuseStandbyStart } from '../api/directory/standby.js';
 import { convertEvent } from '../adapters/addon/native-plane.js';
 import { claimCluster } from '../api/host/claim.js';
@@ -71,7 +70,8 @@ export async function startDaemon(
     end(null);
   };
 
-  const lock = lockNode(given, node);
+  refuseStandbyStart(nodePaths(given.directory, node.name).directory);
+  claimCluster(given);
   const stored = readStorage(given, node);
   const inherited = await inherit(stored.cluster, node, restart);
   const parts = new Parts(stored, inherited, logger, end);
@@ -85,7 +85,7 @@ export async function startDaemon(
   const finished = ended.then(async (error) => {
     const reason = stopWanted ? stopOrder : whyGuestEnds(parts, error);
     await stop(parts, servers, { jobs, endTicks }, { error, reason });
-    if (restarts()) lock.release();
+    closeSync(inherited.flowRecord);
     return error;
   });
   return { ended: finished, restarts, stop: () => end(null) };
@@ -107,15 +107,15 @@ function whyGuestEnds({ engine, shapes, departure }: Parts, error: FalconError |
   return departure.isFinal && mark === null ? { cause: 'not-adoptable' } : null;
 }
 
-/** Before anything of the node's is read: a second daemon must not so much as tidy up. */
-function lockNode(given: Cluster, node: NodeConfig): Lock {
+/**
+ * Excludes other daemons of the node until this process ends. It must precede `startDaemon`, so that a second
+ * daemon changes nothing. Errors: ALREADY_RUNNING, LOCK_UNUSABLE.
+ */
+export function lockNode(given: Cluster, node: NodeConfig): void {
   const paths = nodePaths(given.directory, node.name);
   mkdirSync(paths.directory, { recursive: true, mode: 0o700 });
-  const lock = takeLock(paths.lock);
-  if (lock === null) throw new FalconError('ALREADY_RUNNING', `another daemon has ${paths.directory}`);
-  refuseStandbyStart(paths.directory);
-  claimCluster(given);
-  return lock;
+  if (takeLock(paths.lock) === null)
+    throw new FalconError('ALREADY_RUNNING', `another daemon has ${paths.directory}`);
 }
 
 /**
@@ -176,12 +176,14 @@ async function stop(
   if (engine.vm.guest.mark !== null) parts.vm.qemu?.leaveToNextDaemon();
   endTicks();
   parts.volumes.close();
+  parts.cpus.stop();
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest, reason));
   const isStill = (await parts.vm.qemu?.close()) ?? true;
   const logWritten = log.replica.close(isStill && engine.vm.guest.mark !== null);
   await engine.idle();
+  log.store.close();
   await parts.stored.memory.idle();
   if (disksWritten && isStill) await engine.vm.seal();
   await servers.admin?.close();

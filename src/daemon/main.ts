@@ -16,7 +16,7 @@ import { BoundedLog } from '../lib/log-file.js';
 import { requireNodeJs } from '../lib/node-version.js';
 import { routeUncaughtErrors } from '../lib/side-job.js';
 import { Beacon } from './beacon/beacon.js';
-import { startDaemon } from './daemon.js';
+import { lockNode, startDaemon } from './daemon.js';
 import { exitStatusOf } from './exit-status.js';
 import { rewire } from './setup/rewire.js';
 import { Signals } from './signals.js';
@@ -94,6 +94,7 @@ async function runReplica(
   logger: Logger,
   signals: Signals,
 ): Promise<FalconError | null> {
+  lockNode(first, nodeNamed(first.config, name));
   const beacon = new Beacon(nodePaths(first.directory, name).directory, (text) => logger.warn(text));
   for (let cluster = first; ;) {
     const daemon = await startDaemon(cluster, nodeNamed(cluster.config, name), logger, beacon);

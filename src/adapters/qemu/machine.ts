@@ -222,6 +222,7 @@ export class Machine {
 
   /** Leaves it running. QEMU has its own copy of every descriptor. */
   disconnect(): void {
+    this.process.forget();
     for (const socket of this.logSockets) socket.destroy();
     this.closeChannels();
   }

@@ -101,6 +101,8 @@ export interface QemuProcess {
   readonly ended: Promise<string>;
   hasLostTpm(): boolean;
   kill(name: NodeJS.Signals): void;
+  /** Stops watching it, because the next run of the replica does. `ended` never resolves then. */
+  forget(): void;
 }
 
 const channels = ['monitor', 'console', 'ready', 'log'] as const;
@@ -198,16 +200,24 @@ function spawnWith(
       detached: true,
     });
     if (swtpm !== null) endWith(child, swtpm);
-    const ended = new Promise<string>((resolve) => {
-      child.once('error', (error) => resolve(`QEMU_FAILED ${messageOf(error)}`));
-      child.once('exit', (code, by) => resolve(`QEMU_LOST it ended with ${code ?? by ?? 'nothing'}`));
-    });
-    const hasLostTpm = (): boolean => swtpm !== null && (swtpm.exitCode ?? swtpm.signalCode) !== null;
-    return { pid: child.pid ?? null, ended, hasLostTpm, kill: (name) => void child.kill(name) };
+    return watchChild(child, swtpm);
   } catch (error) {
     swtpm?.kill('SIGKILL');
     throw error;
   }
+}
+
+function watchChild(child: ChildProcess, swtpm: ChildProcess | null): QemuProcess {
+  let report: ((why: string) => void) | null = null;
+  child.once('error', (error) => report?.(`QEMU_FAILED ${messageOf(error)}`));
+  child.once('exit', (code, by) => report?.(`QEMU_LOST it ended with ${code ?? by ?? 'nothing'}`));
+  return {
+    pid: child.pid ?? null,
+    ended: new Promise<string>((resolve) => (report = resolve)),
+    hasLostTpm: () => swtpm !== null && (swtpm.exitCode ?? swtpm.signalCode) !== null,
+    kill: (name) => void child.kill(name),
+    forget: () => (report = null),
+  };
 }
 
 function endWith(qemu: ChildProcess, swtpm: ChildProcess): void {
@@ -249,5 +259,5 @@ export function watchOrphan(qemu: ProcessId, options: QemuOptions): QemuProcess 
     look();
   };
   look();
-  return { pid: qemu.pid, ended, kill, hasLostTpm: () => hasLostTpm };
+  return { pid: qemu.pid, ended, kill, hasLostTpm: () => hasLostTpm, forget: () => clearTimeout(timer) };
 }

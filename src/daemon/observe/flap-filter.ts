@@ -34,6 +34,11 @@ export class FlapFilter {
   /** By subject. */
   private readonly bursts = new Map<string, Burst>();
 
+  /** Whether no event is held, so that no summary can become due. */
+  get isIdle(): boolean {
+    return this.bursts.values().every(({ held }) => held === null);
+  }
+
   /** Returns what is to be sent now, in order. `now`: monotonic milliseconds. */
   take(event: EventRecord, now: number): Notification[] {
     const state = states[event.decision];

@@ -16,7 +16,7 @@ export class Notifier {
   private readonly filter = new FlapFilter();
   private readonly follows: () => boolean;
   private readonly waiting: Notification[] = [];
-  private timer: NodeJS.Timeout | null = null;
+  private timer: NodeJS.Timeout | undefined;
   private running = 0;
   private dropped = 0;
 
@@ -36,9 +36,13 @@ export class Notifier {
     this.timer ??= setInterval(() => this.job.run(() => this.tick()), bounds.notifyTickMs).unref();
   }
 
+  /** The timer ends when nothing is held, so that it does not outlast a run of the replica for long. */
   private tick(): void {
     if (this.follows()) this.filter.forgetProtection();
     for (const summary of this.filter.tick(monotonicMs())) this.enqueue(summary);
+    if (!this.filter.isIdle) return;
+    clearInterval(this.timer);
+    this.timer = undefined;
   }
 
   /** If too many wait the oldest is dropped, since the newest describes the present. */

@@ -26,6 +26,7 @@ export class MemberCpus {
   /** The engine asks on every tick. */
   private readonly judged = new Map<number, { readonly tscKhz: number; readonly why: string | null }>();
   private report: CpuReport | null = null;
+  private isStopped = false;
 
   /** `source` is null if this member has no vCPU that depends on its host. */
   constructor(source: CpuSource | null, names: readonly string[], ports: MemberCpusPorts) {
@@ -47,7 +48,7 @@ export class MemberCpus {
 
   /** Must finish before the first hello. A probe that fails is repeated: KVM's module may be loaded late. */
   async probe(retryMs: number = bounds.cpuProbeRetryMs): Promise<void> {
-    if (this.source === null) return;
+    if (this.source === null || this.isStopped) return;
     const first = this.report === null;
     const report = await this.source.probe();
     this.report = report;
@@ -55,6 +56,11 @@ export class MemberCpus {
       if (first) this.ports.warn(`CPU_UNSUPPORTED: this host ${report.problem}`);
       setTimeout(() => void this.probe(retryMs), retryMs).unref();
     } else if (!first) this.ports.recovered();
+  }
+
+  /** No probe is repeated from now on. */
+  stop(): void {
+    this.isStopped = true;
   }
 
   /** `report` is null for a witness, and for an older release, which is trusted as it was before. */

@@ -7,12 +7,16 @@ import { hostPath } from '../../adapters/host/host-directory.js';
 import { ownGarbage } from '../../api/host/lifecycle.js';
 import { messageOf } from '../../lib/errors.js';
 
+/** The budget stays mapped for as long as the process lives, through all runs of its replica. */
+let sharesBudget = false;
+
 export function enterRealtime(warn: (text: string) => void): void {
   if (!loadNative().makeRealtime())
     return warn('no realtime scheduling: not permitted; a busy host can cost this replica its leadership');
   if (!process.execArgv.includes(ownGarbage))
     warn(`node was started without ${ownGarbage}: the event loop can occupy a CPU for 0.1 s at a time`);
-  const failure = shareBudget();
+  const failure = sharesBudget ? null : shareBudget();
+  sharesBudget = failure === null;
   if (failure !== null) warn(`the realtime budget is not shared with this host's other VMs: ${failure}`);
 }
 
