@@ -1,13 +1,13 @@
 // What the addon exports. src/adapters/addon/native.ts is its one declaration file.
 #include "addon/addon.h"
 
-#include <malloc.h>
 #include <napi.h>
 #include <sys/file.h>
 #include <unistd.h>
 
 #include <cerrno>
 
+#include "addon/allocator.h"
 #include "addon/convert.h"
 #include "addon/descriptors.h"
 #include "addon/host_watcher.h"
@@ -86,14 +86,6 @@ Napi::Value MemoryFile(const Napi::CallbackInfo& info) {
 
 Napi::Value SpareMemory(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), static_cast<double>(SpareMemoryBytes()));
-}
-
-// A copy of the guest needs some hundred KiB for a moment, again and again, while the guest stands
-// still. To touch memory that the kernel has just given takes a hundred times as long as to write
-// to it, so what is freed is kept, up to these sizes.
-void KeepFreedMemory() {
-  mallopt(M_MMAP_THRESHOLD, 8 << 20);
-  mallopt(M_TRIM_THRESHOLD, 32 << 20);
 }
 
 }  // namespace

@@ -1,5 +1,6 @@
 #include "addon/replica.h"
 
+#include "addon/allocator.h"
 #include "addon/commands.h"
 #include "addon/convert.h"
 #include "addon/descriptors.h"
@@ -75,6 +76,7 @@ Replica::Replica(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Replica>(inf
   const auto given = info[0].As<Napi::Object>();
   ReactorOptions options = ReadOptions(given);
   if (const auto read_more = reinterpret_cast<ReadMore>(info.Data())) read_more(given, &options);
+  const ReturnFreedMemory while_opening;
   reactor_ = std::make_unique<Reactor>();
   if (Throw(info.Env(), reactor_->Open(options))) reactor_.reset();
 }
@@ -276,6 +278,7 @@ Napi::Value Replica::StartLoad(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Replica::Close(const Napi::CallbackInfo& info) {
+  const ReturnFreedMemory while_closing;
   if (reactor_ != nullptr) reactor_->Stop();
   if (reactor_ != nullptr && info[0].ToBoolean().Value()) reactor_->LeaveGuest();
   const bool written = reactor_ != nullptr && !reactor_->log_failed();

@@ -273,9 +273,12 @@ function holdsPage(file: number, [offset, digest]: Sample): boolean {
   return pageDigest(readAt(file, offset, pageBytes)) === digest;
 }
 
+/** One for all reads. A stop or start reads tens of extents, whose buffers would stay until a full garbage collection. */
+const readBuffer = Buffer.allocUnsafeSlow(mebibyte);
+
+/** The result is valid until the next call. */
 function readAt(file: number, offset: number, length: number): Buffer {
-  const bytes = Buffer.allocUnsafe(length);
-  return bytes.subarray(0, readSync(file, bytes, 0, length, offset));
+  return readBuffer.subarray(0, readSync(file, readBuffer, 0, length, offset));
 }
 
 async function read(device: FileHandle, offset: number, bytes: number): Promise<Buffer<ArrayBuffer>> {
