@@ -135,13 +135,11 @@ export function slotsOf({
   slots,
 }: Pick<Hardware, 'machine' | 'slots'>): ReadonlyMap<string, number> {
   const placed = new Map(Object.entries(slots));
-  const isTaken = (device: string, slot: number): boolean =>
-    [...placed].some(([other, its]) => pciPlaceOf(machine, other, its) === pciPlaceOf(machine, device, slot));
+  const taken = new Set(placed.entries().map(([device, slot]) => pciPlaceOf(machine, device, slot)));
   for (const device of slotNames.filter((name) => !placed.has(name))) {
-    placed.set(
-      device,
-      allowedSlots(machine, device).find((slot) => !isTaken(device, slot))!,
-    );
+    const slot = allowedSlots(machine, device).find((one) => !taken.has(pciPlaceOf(machine, device, one)))!;
+    placed.set(device, slot);
+    taken.add(pciPlaceOf(machine, device, slot));
   }
   return placed;
 }
