@@ -3,6 +3,7 @@
  * stopped daemon.
  */
 import type { PeerStatus, StatusRow } from '../../api/admin/status.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import { isDenial } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
@@ -17,6 +18,8 @@ type Absence =
   | 'silent'
   /** The host is up, and denies this machine's login. */
   | 'denied'
+  /** The host has no part of the cluster: it was reinstalled, or the command that should have prepared it was interrupted. */
+  | 'empty'
   | 'stopped'
   | 'hung'
   /** Its daemon answers this command. */
@@ -32,6 +35,7 @@ function absenceOf(sighting: Sighting, row: StatusRow): Absence {
   if (!('error' in row)) return 'running';
   const { code, message } = row.error;
   if (code === 'DAEMON_UNREACHABLE') return 'stopped';
+  if (code === 'NOT_INITIALISED') return 'empty';
   if (code !== 'HOST_UNREACHABLE' || !hasMachines(sighting)) return 'hung';
   return isDenial(message) ? 'denied' : 'silent';
 }
@@ -57,6 +61,7 @@ export function absenceAdvice(sighting: Sighting, nodes: readonly string[], serv
       })),
       exitAdvice(sighting, those('stopped')),
       ...those('stopped').map(start),
+      ...those('empty').map((node) => emptyAdvice(sighting, node, serves)),
     ) ?? combined(...those('running').map((node) => disconnectedAdvice(sighting, node, serves)))
   );
 }
@@ -98,6 +103,14 @@ function exitAdvice({ rows }: Sighting, nodes: readonly string[]): Advice | null
 function hungAdvice(nodes: readonly string[]): Advice | null {
   if (nodes.length === 0) return null;
   return { action: `Check ${listed(nodes)} for a stopped falcond process, hung storage or overload` };
+}
+
+function emptyAdvice(sighting: Sighting, name: string, serves: boolean): Advice {
+  if (!serves)
+    return { action: `The host of ${name} has no data of this VM: replace ${name} once the VM runs` };
+  return sighting.config.membership?.learner === name
+    ? run(sighting, 'member add', '--node', name, '--host', nodeNamed(sighting.config, name).ssh ?? 'HOST')
+    : run(sighting, 'member replace', '--node', name, '--start');
 }
 
 /** systemd starts a replica with its host. */
