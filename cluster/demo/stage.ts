@@ -81,7 +81,7 @@ export class Stage {
       if (failed && this.interrupt.signal === null) this.tellLogs();
       const status = this.stopped
         ? 0
-        : await this.falcon(['down', this.cluster], limits.stopMs).catch(messageOf);
+        : await this.falcon(['down', this.cluster, '--force'], limits.stopMs).catch(messageOf);
       if (status !== 0) this.say(`falcon down: ${status}`);
       if (this.options.logs !== null) this.keepLogs(this.options.logs);
     }

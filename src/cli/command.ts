@@ -25,7 +25,8 @@ type Values = Readonly<Record<string, string | boolean | (string | boolean)[] | 
 export class Options {
   private readonly command: Command;
   private readonly values: Values;
-  private readonly typed: readonly string[];
+  /** The names of the options on the command line. */
+  readonly typed: readonly string[];
 
   constructor(command: Command, values: Values, typed: readonly string[] = []) {
     this.command = command;

@@ -6,33 +6,26 @@ import { Duplex } from 'node:stream';
 import { nodePaths } from '../api/directory/cluster.js';
 import { errorReply, formatLine } from '../api/admin/protocol.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { keepTail } from '../lib/processes.js';
+import { Channel } from './channel.js';
 import { clusterHere } from './hosted.js';
-import { endOfSsh, startSsh } from './ssh.js';
+import { startSsh } from './ssh.js';
 
-/** The stream fails with HOST_UNREACHABLE. Destroying it ends ssh. */
+/** The stream fails with the channel's error. Destroying it ends ssh. */
 export function consoleThere(destination: string, cluster: string): Duplex {
-  const ssh = startSsh(destination, ['falcon-host', 'console', cluster]);
-  const said = keepTail(ssh.stderr);
+  const channel = new Channel(destination, startSsh(destination, ['falcon-host', 'console', cluster]));
   const stream = new Duplex({
-    read: () => void ssh.stdout.resume(),
-    // A write to an ssh that has ended is answered by its end.
-    write: (chunk: Buffer, _encoding, done) => void ssh.stdin.write(chunk, () => done()),
+    read: () => void channel.output.resume(),
+    write: (chunk: Buffer, _encoding, done) => void channel.input.write(chunk, () => done()),
     destroy: (error, done) => {
-      ssh.kill();
-      for (const pipe of [ssh.stdin, ssh.stdout, ssh.stderr]) pipe.destroy();
+      channel.abort();
+      channel.diagnostics.destroy();
       done(error);
     },
   });
-  ssh.stdin.on('error', () => undefined);
-  ssh.stdout.on('data', (chunk: Buffer) => {
-    if (!stream.push(chunk)) ssh.stdout.pause();
+  channel.output.on('data', (chunk: Buffer) => {
+    if (!stream.push(chunk)) channel.output.pause();
   });
-  ssh.once('error', (error) => stream.destroy(new FalconError('HOST_UNREACHABLE', messageOf(error))));
-  ssh.once('close', (code) => {
-    if (code === 0) stream.push(null);
-    else stream.destroy(endOfSsh(destination, code, said()));
-  });
+  void channel.ended.then((failure) => (failure === null ? stream.push(null) : stream.destroy(failure)));
   return stream;
 }
 

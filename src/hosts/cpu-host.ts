@@ -4,8 +4,8 @@ import { bounds } from '../lib/bounds.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { needsNewerQemu } from '../lib/machine-types.js';
-import { sessionWith } from './ssh.js';
-import type { SshSession } from './ssh.js';
+import type { HostSession } from './session.js';
+import { sessionWith } from './sessions.js';
 
 export interface CpuHost {
   readonly name: string;
@@ -26,7 +26,7 @@ export function cpuHostAt(ssh: string, name: string = ssh): CpuHost {
   };
 }
 
-export function cpuThere(session: SshSession, spec: CpuSpec): Promise<CpuReport> {
+export function cpuThere(session: HostSession, spec: CpuSpec): Promise<CpuReport> {
   const { accelerator, cpuModel, qemu, domain } = spec;
   const params = { accelerator, cpuModel, qemu, ...(domain && { domain: { cpu: domain.cpu } }) };
   const machineType = domain?.machineType ?? '';

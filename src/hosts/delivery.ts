@@ -11,14 +11,15 @@ import { bootDirectory, mediaDirectory, nodePaths } from '../api/directory/clust
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';
 import { mediaOf } from '../lib/hardware.js';
-import { keepTail } from '../lib/processes.js';
 import type { Reading } from '../lib/step-status.js';
+import { Channel } from './channel.js';
 import type { HostSurvey } from './host-requests.js';
 import { arriving } from './requests.js';
-import { endOfSsh, sessionWith, startOn } from './ssh.js';
+import { sessionWith } from './sessions.js';
+import { startOn } from './ssh.js';
 
 /** Errors: HOST_UNREACHABLE, VERSION_MISMATCH if Falcon there could not read what is made here. */
 export async function surveyHost(ssh: string): Promise<HostSurvey> {
@@ -33,24 +34,9 @@ export async function surveyHost(ssh: string): Promise<HostSurvey> {
   return survey;
 }
 
-/** The address that the host uses towards `to`; null: it has no route, or an older release. Errors: HOST_UNREACHABLE. */
-export async function routeFrom(ssh: string, to: string): Promise<string | null> {
-  try {
-    return await sessionWith(ssh).request('route', { to }, bounds.hostFactsMs);
-  } catch (error) {
-    if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
-    throw error;
-  }
-}
-
-/** Returns the free MiB. Errors: HOST_UNREACHABLE, USAGE, NOT_PRIVATE, HOST_RESTRICTED. */
-export async function surveyStorage(ssh: string, path: string): Promise<number> {
-  try {
-    return (await sessionWith(ssh).request('storage', { path }, bounds.hostFactsMs)).freeMiB;
-  } catch (error) {
-    const { code, detail } = asFalconError(error);
-    throw code === 'HOST_UNREACHABLE' ? error : new FalconError(code, `${ssh}: ${detail}`, { cause: error });
-  }
+/** The address that the host uses towards `to`; null: it has no route. Errors: HOST_UNREACHABLE. */
+export function routeFrom(ssh: string, to: string): Promise<string | null> {
+  return sessionWith(ssh).request('route', { to }, bounds.hostFactsMs);
 }
 
 /** Who has an address on the network of a host's bridge; null: nobody. Errors: HOST_UNREACHABLE, TAP_OPEN. */
@@ -165,22 +151,17 @@ async function send(
   if (failed !== undefined) throw failed.reason;
 }
 
-/** Runs `falcon-host` there with `content` as its input. It must notice if that is cut short. Errors: those of endOfSsh. */
-export function sendTo(
+/** Runs `falcon-host` there with `content` as its input. It must notice if that is cut short. Errors: HOST_UNREACHABLE, those of the host. */
+export async function sendTo(
   ssh: string,
   command: readonly string[],
   content: Readable,
   count: (bytes: number) => void,
 ): Promise<void> {
-  const remote = startOn(ssh, ['falcon-host', ...command]);
-  pipeline(content, remote.stdin, () => undefined);
+  const channel = new Channel(ssh, startOn(ssh, ['falcon-host', ...command]));
+  pipeline(content, channel.input, () => undefined);
   content.on('data', (chunk: Buffer) => count(chunk.length));
-  const said = keepTail(remote.stderr);
-  remote.stdout.resume();
-  return new Promise((resolve, reject) => {
-    remote.once('error', (error) =>
-      reject(new FalconError('HOST_UNREACHABLE', messageOf(error), { cause: error })),
-    );
-    remote.once('close', (code) => (code === 0 ? resolve() : reject(endOfSsh(ssh, code, said()))));
-  });
+  channel.output.resume();
+  const failure = await channel.ended;
+  if (failure !== null) throw failure;
 }

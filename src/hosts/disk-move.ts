@@ -17,7 +17,7 @@ import { journalOfStopped } from '../api/host/stopped-journal.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formatBytes } from '../lib/units.js';
-import type { MoveTrial } from './host.js';
+import type { MovedDisk, MoveTrial } from './host.js';
 import { freeMiBOf, makeStorageFolder } from './storage.js';
 import { noNeeds } from './trial/needs.js';
 import { tryStart } from './trial/try-start.js';
@@ -39,6 +39,10 @@ export class DiskMove {
       .filter(({ from, to }) => from.path !== to.path);
   }
 
+  get disks(): MovedDisk[] {
+    return this.moves.map(({ from, to }) => ({ name: to.name, from: from.path, to: to.path }));
+  }
+
   /** Changes nothing. `running`: the configuration of the node's daemon, if one runs. Errors: those of requireUsable. */
   async rehearse(running: ClusterConfig | null): Promise<MoveTrial> {
     if (this.moves.length === 0) return { disks: [], findings: [] };
@@ -46,7 +50,7 @@ export class DiskMove {
     const node = nodeNamed(this.next.config, this.node);
     const findings = await tryStart({ ...this.next, node, running, isNew: false, movesDisks: true }, noNeeds);
     return {
-      disks: this.moves.map(({ from, to }) => ({ name: to.name, from: from.path, to: to.path })),
+      disks: this.disks,
       findings,
     };
   }

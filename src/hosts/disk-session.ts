@@ -1,9 +1,8 @@
 /**
- * A command's hold on one member of this host, for a revert, an update of a standby, or a promotion. It lives in a
- * process of its own (disk-link.ts), so that it can start the replica again if the command dies.
+ * A command's hold on one member of this host, for a revert, an update of a standby, or a promotion. It ends with the
+ * command's lock (serve.ts), so the host starts the replica again if the command dies or stalls.
  */
 import { mkdirSync } from 'node:fs';
-import { join } from 'node:path';
 
 import { DiskNoteFile, readNote } from '../adapters/disks/disk-files.js';
 import { DiskUpdate, readDisk, requireUpdateRoom, settleDisks } from '../adapters/disks/disk-update.js';
@@ -12,21 +11,19 @@ import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { lockArchive } from '../adapters/snapshot/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
-import type { NodeConfig } from '../api/config/config.js';
-import { diskPlaces, nodePaths, openLastGood } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { diskPlaces, nodePaths } from '../api/directory/cluster.js';
 import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import type { StandbyRecord } from '../api/directory/standby.js';
 import { storedDiskOrigin } from '../api/directory/stored-record.js';
-import { hasGuest } from '../api/host/lifecycle.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
+import { monotonicMs, waitUntil } from '../lib/time.js';
 import type { NotedDisks } from './host.js';
-import { backupSource, LocalHost } from './local-host.js';
+import { backupSource, type LocalHost } from './local-host.js';
 import { Permit } from './permit.js';
+import type { StopCondition } from './stop-condition.js';
 import { makeStorageFolder } from './storage.js';
 
 export type Term = Pick<NotedDisks, 'servedView' | 'count'>;
@@ -43,38 +40,28 @@ export interface HeldDisks extends SettledDisks {
 }
 
 export class DiskSession {
-  private readonly place: ClusterPlace;
-  private readonly node: NodeConfig;
-  private readonly directory: string;
-  private readonly host: LocalHost;
-  /** The first excludes other sessions. The others exclude the daemon and backups. */
+  private readonly find: () => LocalHost;
+  /** They exclude the daemon and backups. */
   private readonly locks: Lock[] = [];
-  private disks: readonly DiskPlace[];
+  /** As `open` or `hold` has found it. */
+  private host: LocalHost;
   private held: HeldDisks | null = null;
   private update: DiskUpdate | null = null;
   /** null: the replica stays as it is when the session ends. */
   private resumption: { readonly powersOn: boolean; readonly graceMs: number } | null = null;
 
-  constructor(place: ClusterPlace, node: NodeConfig, say: (line: string) => void) {
-    this.place = place;
-    this.node = node;
-    this.directory = nodePaths(place.directory, node.name).directory;
-    this.disks = diskPlaces(place, node);
-    this.host = new LocalHost(place, node, say);
+  /** `find` reads the replica's configuration, which its daemon may change until `hold`. */
+  constructor(find: () => LocalHost) {
+    this.find = find;
+    this.host = find();
   }
 
-  /** Waits for an earlier session, which may be starting the replica. Errors: CHANGE_REFUSED. */
+  /** Errors: CHANGE_REFUSED. */
   async open(): Promise<MemberState> {
-    const { directory, locks } = this;
-    if (new Permit(this.place, this.node).isNeeded)
+    this.host = this.find();
+    const { directory } = this;
+    if (new Permit(this.host.place, this.host.node).isNeeded)
       throw new FalconError('CHANGE_REFUSED', 'a fleet manages it; run falcon vm remove first');
-    mkdirSync(directory, { recursive: true, mode: 0o700 });
-    const take = (): boolean => {
-      const lock = takeLock(join(directory, 'disk-update.lock'));
-      return lock !== null && locks.push(lock) > 0;
-    };
-    if (!(await waitUntil(take, { timeoutMs: bounds.hostStartMs, everyMs: bounds.pollMs })))
-      throw new FalconError('CHANGE_REFUSED', 'another command is changing its disks');
     const { running, orphan = false } = await this.host.fate();
     const { servedView = 0, count = 0 } = readNote(directory) ?? {};
     return { running: running || orphan, standby: standbyRecord(directory), servedView, count };
@@ -82,12 +69,12 @@ export class DiskSession {
 
   /** Also while the guest runs. Errors: DISK_FAILED. */
   read(disk: number, offset: number, length: number): Uint8Array {
-    return readDisk(this.disks[disk]!, offset, length);
+    return readDisk(disksOf(this.host)[disk]!, offset, length);
   }
 
   /** Errors: DISK_FAILED. */
   requireRoom(bytes: readonly number[]): void {
-    requireUpdateRoom(this.disks, bytes);
+    requireUpdateRoom(disksOf(this.host), bytes);
   }
 
   /** From now on the replica is started again when the session ends. `graceMs`: how long a shutdown may still take. */
@@ -95,22 +82,26 @@ export class DiskSession {
     this.resumption = { powersOn, graceMs };
   }
 
-  /** A replica that is to resume also starts when its host boots. Errors: STOP_FAILED. */
-  async stop(): Promise<void> {
-    await this.host.stop({ startsAtBoot: this.resumption !== null });
+  /** A replica that is to resume also starts when its host boots. Errors: STOP_REFUSED, STOP_FAILED. */
+  async stop(condition: StopCondition): Promise<void> {
+    await this.find().stop(condition, { startsAtBoot: this.resumption !== null });
   }
 
   /** Keeps the daemon from starting, and recovers the disks. Errors: ALREADY_RUNNING, DISK_FAILED. */
   async hold(): Promise<HeldDisks> {
-    const { place, node, directory } = this;
     if (this.held !== null) return this.held;
-    const lock = hasGuest(place, node.name) ? null : takeLock(nodePaths(place.directory, node.name).lock);
+    const { directory } = this;
+    mkdirSync(directory, { recursive: true, mode: 0o700 });
+    const { running, orphan = false } = await this.host.fate();
+    const lock =
+      running || orphan ? null : takeLock(nodePaths(this.host.place.directory, this.host.node.name).lock);
     if (lock === null) throw new FalconError('ALREADY_RUNNING', 'its replica was started meanwhile');
     this.locks.push(lock);
+    const { place, node } = (this.host = this.find());
     makeStorageFolder(place, node);
-    // They may have grown since the session began.
-    this.disks = diskPlaces(openLastGood(place.directory), node);
-    const settled = node.vm ? await settleDisks(directory, this.disks) : { history: null, isBlank: false };
+    const settled = node.vm
+      ? await settleDisks(directory, disksOf(this.host))
+      : { history: null, isBlank: false };
     const origin = standbyRecord(directory)?.point ?? storedDiskOrigin(directory, node.name);
     return (this.held = { ...settled, origin });
   }
@@ -118,10 +109,10 @@ export class DiskSession {
   /** Errors: BACKUP_REFUSED, DISK_FAILED. */
   async begin(): Promise<void> {
     assert(this.held !== null, 'disks are held before they are updated');
-    const lock = lockArchive(backupSource(this.place, this.node.name));
+    const lock = lockArchive(backupSource(this.host.place, this.host.node.name));
     if (lock === null) throw new FalconError('BACKUP_REFUSED', 'a backup is reading its disks');
     this.locks.push(lock);
-    this.update = await DiskUpdate.begin(this.directory, this.disks, this.held);
+    this.update = await DiskUpdate.begin(this.directory, disksOf(this.host), this.held);
   }
 
   /** Errors: DISK_FAILED. */
@@ -144,7 +135,7 @@ export class DiskSession {
   /** Stores what `falcon boot --from` would: the next boot is from the disks of the member with the id `server`. */
   async choose(server: number, term: Term): Promise<void> {
     assert(this.held !== null, "only a stopped member's note is changed");
-    const notes = new DiskNoteFile(this.directory, this.disks);
+    const notes = new DiskNoteFile(this.directory, disksOf(this.host));
     await notes.write({ ...notes.note, ...term, server, chosen: true, servedOp: 0 });
     if (notes.sealed !== null) await notes.seal(notes.sealed);
   }
@@ -156,24 +147,39 @@ export class DiskSession {
     try {
       update?.close();
     } finally {
-      for (const lock of this.locks.splice(1)) lock.release();
+      for (const lock of this.locks.splice(0)) lock.release();
       if (resumption !== null) await this.resume(resumption.powersOn, resumption.graceMs);
-      this.locks.pop()?.release();
     }
+  }
+
+  private get directory(): string {
+    return nodePaths(this.host.place.directory, this.host.node.name).directory;
   }
 
   /** A shutdown that has begun is completed first. Otherwise the power-off would count as the guest's own. */
   private async resume(powersOn: boolean, graceMs: number): Promise<void> {
-    const { host } = this;
+    const host = this.find();
     await host.start();
+    const withdrawAt = monotonicMs() + graceMs;
     const isOn = async (): Promise<boolean> => {
       const status = await host.ask('status');
       if (status.power === undefined || status.power.desired === 'running') return true;
-      if (status.role === 'primary' && verdictOf(status).outage === 'stopped')
+      if (
+        status.role === 'primary' &&
+        (verdictOf(status).outage === 'stopped' || monotonicMs() >= withdrawAt)
+      )
         await host.ask('power', { desired: 'running' });
       return false;
     };
     const timeoutMs = graceMs + bounds.primaryWaitMs;
-    if (powersOn) await waitUntil(() => isOn().catch(() => false), { timeoutMs, everyMs: bounds.pollMs });
+    if (
+      powersOn &&
+      !(await waitUntil(() => isOn().catch(() => false), { timeoutMs, everyMs: bounds.pollMs }))
+    )
+      throw new FalconError('START_FAILED', 'the VM stays off, since no primary has powered it on');
   }
+}
+
+function disksOf({ place, node }: LocalHost): DiskPlace[] {
+  return diskPlaces(place, node);
 }

@@ -14,7 +14,7 @@ import {
   tcpPort,
 } from '../api/fields.js';
 import { returns } from '../api/admin/request-table.js';
-import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/admin/request-table.js';
+import type { HandlersOf, InputOf, ParamsOf, RequestTable, ResultOf } from '../api/admin/request-table.js';
 import { cpuSpecSchema } from '../api/config/vm-config.js';
 import { secretPattern, secretSteps } from '../api/directory/secret.js';
 import type { SecretState } from '../api/directory/secret.js';
@@ -27,10 +27,13 @@ import type { CpuReport } from '../lib/cpu.js';
 import type { Finding } from '../lib/finding.js';
 import type { Build, DaemonFate, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import type { Leftovers } from './leftovers.js';
+import { holderSchema, type Holder } from './lock-file.js';
 import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { Platform } from './selftest/platform.js';
 import type { Relayed } from './selftest/relay.js';
+import type { LockReply } from './session-lock.js';
+import { ordered, stopConditionSchema } from './stop-condition.js';
 import { needsSchema } from './trial/needs.js';
 
 /** What a new cluster needs to know of a machine. */
@@ -80,6 +83,17 @@ const token = z
     "The log entry of the fleet's manager that the order comes from. A host refuses orders older than one that it has seen.",
   );
 
+const ofStopped = ofReplica.extend({
+  condition: stopConditionSchema.default(ordered).describe('The host refuses the step unless this holds.'),
+});
+const launched = z.object({ node: z.string().describe('A replica.'), pid: z.int().describe('Its daemon.') });
+
+/** The methods of `DiskSession`. */
+const diskSteps = [
+  ...['open', 'read', 'requireRoom', 'resumeAtEnd', 'stop', 'hold'],
+  ...['begin', 'write', 'commit', 'setStandby', 'choose', 'end'],
+] as const;
+
 const rdmaProbeParams = z.discriminatedUnion('step', [
   ofExamined.extend({ step: z.enum(['open', 'close']) }),
   ofExamined.extend({
@@ -92,6 +106,26 @@ const rdmaProbeParams = z.discriminatedUnion('step', [
 ]);
 
 export const hostRequests = {
+  lock: {
+    description:
+      "Take this host's part of the VM's lock for this session. Each later step carries the holder's id as `lock`.",
+    params: ofCluster.extend({
+      holder: holderSchema.describe('The command.'),
+      overrides: z.array(z.string()).readonly().describe('The commands that lose their lock to this one.'),
+    }),
+    result: returns<LockReply>('`{state, holder}`; `state`: `taken`, `held` by another command, or `absent`'),
+  },
+  'keep-lock': {
+    description: 'Show that the command is alive, and check that it still has the lock.',
+    params: z.object({ id: z.string().describe("The holder's id.") }),
+    result: done,
+  },
+  unlock: { description: "Release this session's lock.", params: none, result: done },
+  'break-lock': {
+    description: "End another session's lock.",
+    params: ofCluster.extend({ by: holderSchema.describe('The command that breaks it.') }),
+    result: returns<{ readonly holder: Holder | null } | null>('`{holder}`; `null`: it was free'),
+  },
   ask: {
     description: "Forward an admin request to the replica's daemon.",
     params: ofReplica.extend({
@@ -111,7 +145,7 @@ export const hostRequests = {
   fate: {
     description: 'Report whether the daemon runs, or why it exited.',
     params: ofReplica,
-    result: returns<DaemonFate>('`{running, ended, orphan}`; `orphan`: its QEMU is still there'),
+    result: returns<DaemonFate>('`{running, ended, orphan, at}`; `orphan`: its QEMU is still there'),
     refusal,
   },
   start: {
@@ -120,12 +154,39 @@ export const hostRequests = {
     result: returns<boolean>('`false` if it was running'),
     refusal,
   },
-  restart: { description: 'Restart the daemon.', params: ofReplica, result: done, refusal },
+  restart: { description: 'Restart the daemon.', params: ofStopped, result: done, refusal },
   stop: {
     description: 'Stop the daemon and clean up.',
-    params: ofReplica,
+    params: ofStopped,
     result: returns<boolean>('`false` if it was not running'),
     refusal,
+  },
+  launch: {
+    description: 'Start daemons of a cluster that is on this machine alone.',
+    params: ofCluster.extend({ node: z.string().nullable().describe('The replica. `null`: all.') }),
+    result: returns<readonly (z.infer<typeof launched> & { readonly adopts: boolean })[]>(
+      'a list of `{node, pid, adopts}`; `adopts`: a guest was there before',
+    ),
+  },
+  'abort-launch': {
+    description: "Make this session's `launch` fail.",
+    params: z.object({ signal: z.string().describe('The signal that has interrupted the command.') }),
+    result: done,
+  },
+  'undo-start': {
+    description: 'Stop the daemons of a `launch`, unless they have a guest that the VM may need.',
+    params: ofCluster.extend({
+      daemons: z.array(launched).readonly().describe('As `launch` has returned them.'),
+      adopts: z.boolean().describe('The guests stay.'),
+    }),
+    result: done,
+  },
+  'stop-all': {
+    description: 'Stop a cluster that is on this machine alone, and remove its network namespaces.',
+    params: ofCluster.extend({
+      conditions: z.record(z.string(), stopConditionSchema).describe('By replica, as for `stop`.'),
+    }),
+    result: returns<readonly string[]>('the replicas that were running'),
   },
   config: {
     description: "Read the host's falcon.json.",
@@ -135,7 +196,10 @@ export const hostRequests = {
   },
   configure: {
     description: "Replace the host's falcon.json.",
-    params: ofReplica.extend({ config }),
+    params: ofReplica.extend({
+      config,
+      expected: z.unknown().optional().describe('The host refuses the step unless it still has this one.'),
+    }),
     result: done,
     refusal,
   },
@@ -184,9 +248,22 @@ export const hostRequests = {
   },
   'switch-disks': {
     description: 'Give the stopped replica empty disks in another place. Its former images stay.',
-    params: ofPlacement,
+    params: ofPlacement.extend({
+      judgedAfter: z
+        .number()
+        .describe('`at` of a `fate`, after which the VM was seen to run without the replica.'),
+    }),
     result: done,
     refusal,
+  },
+  'disk-session': {
+    description: "One step of a revert, a standby's update or a promotion. The steps end with the lock.",
+    params: ofReplica.extend({
+      step: z.enum(diskSteps).describe('A method of `DiskSession`.'),
+      args: z.array(z.unknown()).readonly().describe('Its arguments.'),
+    }),
+    result: returns<unknown>('its result'),
+    isPacked: true,
   },
   'rdma-probe': {
     description: 'One step of the RDMA test of `falcon doctor`.',
@@ -299,12 +376,6 @@ export const hostRequests = {
     result: returns<string | null>('the MAC address that responds, or `null`'),
     refusal,
   },
-  storage: {
-    description: "Check a directory for a VM's disks.",
-    params: z.object({ path: file.describe('The directory.') }),
-    result: returns<{ readonly freeMiB: number }>('`{freeMiB}`'),
-    refusal,
-  },
   link: {
     description: 'Report the speed of the NIC below an address of the host.',
     params: z.object({
@@ -407,3 +478,4 @@ export type HostMethod = keyof typeof hostRequests;
 export type HostInput<Method extends HostMethod> = InputOf<(typeof hostRequests)[Method]>;
 export type HostParams<Method extends HostMethod> = ParamsOf<(typeof hostRequests)[Method]>;
 export type HostResult<Method extends HostMethod> = ResultOf<(typeof hostRequests)[Method]>;
+export type HostHandlers = HandlersOf<typeof hostRequests>;

@@ -16,6 +16,7 @@ import type { Finding } from '../lib/finding.js';
 import type { Formats } from '../lib/formats.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
+import type { StopCondition } from './stop-condition.js';
 import type { Needs } from './trial/needs.js';
 
 export interface DaemonFate {
@@ -24,6 +25,8 @@ export interface DaemonFate {
   readonly ended: string | null;
   /** A QEMU has outlived it. Absent: none has. */
   readonly orphan?: true;
+  /** The host's monotonic time. A step that rests on a later reading of the verdict carries it, which bounds that reading's age. */
+  readonly at: number;
 }
 
 export interface NotedDisks {
@@ -76,23 +79,22 @@ export interface Host {
   /** Connects to the replica's console socket. Errors: as for `ask`. */
   console(request: ConsoleRequest): Promise<ConsoleConnection>;
   fate(): Promise<DaemonFate>;
-  /** The replica's newest events, read from disk: its daemon need not run. Errors: METHOD_UNKNOWN from an older release. */
+  /** The replica's newest events, read from disk: its daemon need not run. */
   journal(): Promise<readonly EventRecord[]>;
   /** Starts the daemon and waits until it answers; false: it ran already. Errors: HOST_UNREACHABLE, START_FAILED. */
   start(): Promise<boolean>;
-  /** Ends the daemon, which hands over first, and starts another one. Errors: HOST_UNREACHABLE, START_FAILED. */
-  restart(): Promise<void>;
-  /** Stops the daemon and removes what it leaves outside its directory; false: it did not run. Errors: HOST_UNREACHABLE, STOP_FAILED. */
-  stop(): Promise<boolean>;
+  /** Ends the daemon, which hands over first, and starts another one. Errors: HOST_UNREACHABLE, STOP_REFUSED, START_FAILED. */
+  restart(condition: StopCondition): Promise<void>;
+  /** Stops the daemon and removes what it leaves outside its directory; false: it did not run. Errors: HOST_UNREACHABLE, STOP_REFUSED, STOP_FAILED. */
+  stop(condition: StopCondition): Promise<boolean>;
   /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
   clearArchive(): Promise<boolean>;
-  /** Errors: METHOD_UNKNOWN from an older release. */
   disks(): Promise<NotedDisks>;
-  /** Its daemon need not run. Errors: METHOD_UNKNOWN from an older release. */
+  /** Its daemon need not run. */
   targets(): Promise<StoredTargets>;
   /**
    * `remove`: stops the replica, removes the host's part of the cluster, and returns the paths that stay. `check` changes
-   * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone; METHOD_UNKNOWN from an older release.
+   * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone.
    */
   destroy(step: 'check' | 'remove'): Promise<readonly string[]>;
   /**
@@ -100,27 +102,30 @@ export interface Host {
    * has stored. Errors: CHANGE_REFUSED.
    */
   checkShape(shape: Shape | null): Promise<ShapeOrder | null>;
-  /** Tries a start with the disks in that place. Errors: CHANGE_REFUSED, USAGE, NOT_PRIVATE; METHOD_UNKNOWN from an older release. */
+  /** Tries a start with the disks in that place. Errors: CHANGE_REFUSED, USAGE, NOT_PRIVATE. */
   rehearseDiskMove(to: DiskPlacement): Promise<MoveTrial>;
-  /** Gives the stopped replica empty disks in that place. Errors: as for `rehearseDiskMove`, DISK_FAILED. */
-  switchDisks(to: DiskPlacement): Promise<void>;
-  /** The same host, as it would be with `config`. An older release goes by the one that it has stored. */
+  /**
+   * Gives the stopped replica empty disks in that place. `judgedAfter`: `at` of a `fate`, after which the VM was seen to run
+   * without it. Errors: as for `rehearseDiskMove`, DISK_FAILED.
+   */
+  switchDisks(to: DiskPlacement, judgedAfter: number): Promise<void>;
+  /** The same host, as it would be with `config`. */
   planning(config: ClusterConfig): ExaminedHost;
   facts(): Promise<HostFacts>;
   /** Tries what a start of the replica needs. */
   tryStart(needs?: Needs): Promise<Finding[]>;
-  /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
+  /** Errors: those of runRdmaProbeStep. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
-  /** Errors: those of runPortProbeStep; METHOD_UNKNOWN from an older release. */
+  /** Errors: those of runPortProbeStep. */
   probePort(step: PortProbeStep): Promise<string | null>;
-  /** Errors: SECRET_WRONG, SECRET_MODE; METHOD_UNKNOWN from an older release. */
+  /** Errors: SECRET_WRONG, SECRET_MODE. */
   secrets(): Promise<SecretState>;
   /** The daemon is not notified. Errors: CHANGE_REFUSED. */
   changeSecret(step: SecretStep, secret: Uint8Array): Promise<void>;
   /** As the host has it: members that were replaced, and disks that have grown, are written down there. */
   config(): Promise<ClusterConfig>;
-  /** Writes it down there, for the next start. Errors: CONFIG_INVALID, CONFIG_UNREADABLE. */
-  configure(config: ClusterConfig): Promise<void>;
+  /** Writes it down there, for the next start. `expected`: what `config()` has returned. Errors: CHANGE_REFUSED if that has changed, CONFIG_INVALID, CONFIG_UNREADABLE. */
+  configure(config: ClusterConfig, expected: ClusterConfig): Promise<void>;
   /** What its next daemon will be; the one that runs may be older. */
   installed(): Promise<Build>;
   /** Tries a CPU model there. */

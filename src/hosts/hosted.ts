@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { nodePaths, openPlace } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import type { NodeConfig } from '../api/config/config.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { clusterName } from '../api/fields.js';
 import { parse } from '../api/schema.js';
 import { FalconError } from '../lib/errors.js';
@@ -32,4 +32,9 @@ export function replicaHere(cluster: string, open = openPlace): ReturnType<typeo
     existsSync(nodePaths(place.directory, name).wal),
   );
   return node?.ssh != null && others.length === 0 ? { ...place, node } : clusterHere(cluster, open);
+}
+
+/** Whether this machine is the node's host, and has its part of the cluster. */
+export function hasOwnPart({ cluster }: ClusterConfig, node: NodeConfig): boolean {
+  return isHere(node) && existsSync(join(hostedClusters, cluster, 'falcon.json'));
 }

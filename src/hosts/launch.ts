@@ -38,7 +38,7 @@ import type { Say } from '../api/host/lifecycle.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { repositoryRoot } from '../lib/root.js';
 import { monotonicMs } from '../lib/time.js';
@@ -131,7 +131,7 @@ async function start(
       if (tapsOf(place.config, node).length > 0) spawnTapWatch(place.directory, node.name);
     return launched;
   } catch (error) {
-    await undoStart(place, nodes, { adopts, error }, say);
+    await undoStart(place, nodes, adopts, say);
     throw error;
   }
 }
@@ -163,25 +163,25 @@ function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[], adopts:
 }
 
 /**
- * After a start that failed or was interrupted. A guest that was there before may be the VM's only guest, and
- * stays for the next start. One that has begun to serve since is ended only by the operator's interrupt.
+ * After a start that failed or was interrupted. A guest that was there before may be the VM's only guest, and stays for the
+ * next start. If a guest has begun to serve since, or has been synced, all replicas keep running.
  */
 export async function undoStart(
   place: ClusterPlace,
   nodes: readonly NodeConfig[],
-  { adopts, error }: { readonly adopts: boolean; readonly error: unknown },
+  adopts: boolean,
   say: Say,
 ): Promise<void> {
-  const isOrder = asFalconError(error).code === 'INTERRUPTED';
   const statuses = await Promise.all(nodes.map((node) => statusNow(place, node)));
-  // A daemon that does not answer may serve.
   const mayServe = ({ name }: NodeConfig, at: number): boolean => {
-    const guest = statuses[at]?.guest;
-    return guest === undefined ? !adopts && hasGuest(place, name) : guest.newest === true;
+    const status = statuses[at] ?? null;
+    // A daemon that does not answer may serve.
+    if (status === null) return !adopts && hasGuest(place, name);
+    return adopts ? status.primary !== null : status.guest.newest === true || status.guest.syncOp > 0;
   };
   const serving = nodes.find(mayServe);
-  if (serving !== undefined && !isOrder)
-    return say(`${serving.name} has the VM's guest, so the replicas keep running; falcon down stops them`);
+  if (serving !== undefined)
+    return say(`${serving.name} has the VM's guest, so only falcon down stops the replicas`);
   await (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
 }
 

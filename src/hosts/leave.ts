@@ -20,7 +20,7 @@ export async function tidyUnit(place: ClusterPlace, node: NodeConfig, say: Say):
   if (!hasGuest(place, node.name)) return tidyHost(place, node, noGuest, say);
   if (stopReason(place.config.cluster) === 'shutdown')
     return tidyHost(place, node, { cause: 'host-shutdown' }, say);
-  say(`falcon: ${place.config.cluster}: QEMU stays for the next daemon; falcon down ends it`);
+  say(`falcon: ${place.config.cluster}: QEMU stays for the next daemon; falcon down --force ends it`);
 }
 
 /** Waits until the daemon may stop (src/guest/departure.ts), and stops it. */

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 
 import type { ArchiveSource } from '../adapters/snapshot/archive-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
@@ -51,7 +52,7 @@ import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.
 import type { Finding } from '../lib/finding.js';
 import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
-import { sleep, waitUntil } from '../lib/time.js';
+import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
 import { DiskMove } from './disk-move.js';
 import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
@@ -62,14 +63,16 @@ import type { PortProbeStep } from './port-probe.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
+import { ordered, type StopCondition } from './stop-condition.js';
+import { isFresh, requireStoppable } from './stop-guard.js';
 import { makeStorageFolder } from './storage.js';
 import { noNeeds } from './trial/needs.js';
 import { tryStart } from './trial/try-start.js';
 import { ReplicaUnit } from './unit.js';
 
 export class LocalHost implements Host {
-  private readonly place: ClusterPlace;
-  private readonly node: NodeConfig;
+  readonly place: ClusterPlace;
+  readonly node: NodeConfig;
   private readonly unit: ReplicaUnit | null;
   private readonly say: Say;
 
@@ -100,8 +103,13 @@ export class LocalHost implements Host {
     const running = findDaemon(this.place.directory, this.node.name) !== null;
     const log = nodePaths(this.place.directory, this.node.name).log;
     const ended = running ? null : this.unit === null ? endOfDaemon(log) : this.unit.lastWords;
-    const orphan = !running && hasGuest(this.place, this.node.name);
-    return Promise.resolve({ running, ended, ...(orphan && { orphan }) });
+    const orphan = !running && this.hasGuest();
+    return Promise.resolve({ running, ended, ...(orphan && { orphan }), at: monotonicMs() });
+  }
+
+  /** Whether its QEMU runs, with or without a daemon. */
+  hasGuest(): boolean {
+    return hasGuest(this.place, this.node.name);
   }
 
   journal(): Promise<readonly EventRecord[]> {
@@ -122,9 +130,14 @@ export class LocalHost implements Host {
     return true;
   }
 
-  async restart(): Promise<void> {
+  async restart(condition: StopCondition): Promise<void> {
     this.requireStartable();
     refuseElsewhere(this.place);
+    await requireStoppable(this, this.node.name, condition);
+    await this.restartDaemon();
+  }
+
+  protected async restartDaemon(): Promise<void> {
     if (this.unit === null) {
       await stopKeepingGuests(this.place, [this.node], this.say);
       return this.launch();
@@ -180,14 +193,19 @@ export class LocalHost implements Host {
   }
 
   /** `startsAtBoot`: the unit stays enabled. */
-  async stop({ startsAtBoot = false } = {}): Promise<boolean> {
+  async stop(condition: StopCondition, { startsAtBoot = false } = {}): Promise<boolean> {
     refuseElsewhere(this.place);
+    await requireStoppable(this, this.node.name, condition);
     const { running } = await this.fate();
+    await this.stopDaemon(startsAtBoot);
+    return running;
+  }
+
+  protected async stopDaemon(startsAtBoot: boolean): Promise<void> {
     // Asked by its socket it does not hand over first: that was done before, or all are stopped.
     await stopDaemons(this.place, [this.node], stopOrder, this.say);
     await this.unit?.stop(startsAtBoot);
     if (this.node.ssh !== null) await tidyHost(this.place, this.node, stopOrder, this.say);
-    return running;
   }
 
   clearArchive(): Promise<boolean> {
@@ -219,7 +237,7 @@ export class LocalHost implements Host {
     if (new Permit(this.place, this.node).isNeeded)
       throw new FalconError('DESTROY_REFUSED', 'a fleet manages it; run falcon vm remove first');
     if (step === 'check') return [];
-    await this.stop();
+    await this.stop(ordered);
     await this.unit?.allowStorage(null);
     return removeClusterFiles(this.place);
   }
@@ -237,7 +255,12 @@ export class LocalHost implements Host {
     return new DiskMove(this.place, this.node.name, to).rehearse(await this.runningConfig());
   }
 
-  async switchDisks(to: DiskPlacement): Promise<void> {
+  async switchDisks(to: DiskPlacement, judgedAfter: number): Promise<void> {
+    if (!isFresh(judgedAfter))
+      throw new FalconError(
+        'CHANGE_REFUSED',
+        `the command has stalled, and the VM may need the disks of ${this.node.name} by now`,
+      );
     const { running, orphan = false } = await this.fate();
     if (running || orphan) throw new FalconError('CHANGE_REFUSED', `${this.node.name} still uses its disks`);
     new DiskMove(
@@ -301,9 +324,14 @@ export class LocalHost implements Host {
     return Promise.resolve(loadConfig(this.place.directory));
   }
 
-  configure(config: ClusterConfig): Promise<void> {
+  /** Its daemon writes the file too, such as when a disk grows or a member is replaced. */
+  async configure(config: ClusterConfig, expected?: ClusterConfig): Promise<void> {
+    if (expected !== undefined && !isSameConfig(await this.config(), expected))
+      throw new FalconError(
+        'CHANGE_REFUSED',
+        `the configuration of ${this.node.name} has changed meanwhile; run the command again`,
+      );
     writeConfig(this.place.directory, config);
-    return Promise.resolve();
   }
 
   cpu(spec: CpuSpec): Promise<CpuReport> {
@@ -318,6 +346,11 @@ export class LocalHost implements Host {
   private get adminSocket(): string {
     return nodePaths(this.place.directory, this.node.name).adminSocket;
   }
+}
+
+/** As they are stored, where a field that is undefined is absent. */
+function isSameConfig(one: ClusterConfig, other: ClusterConfig): boolean {
+  return isDeepStrictEqual(JSON.parse(JSON.stringify(one)), JSON.parse(JSON.stringify(other)));
 }
 
 /** A replica of this machine, as a backup reads it. */

@@ -7,37 +7,31 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
 import { nodeNamed, openLastGood } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
-import type { NodeConfig } from '../api/config/config.js';
-import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/admin/protocol.js';
-import type { Reply } from '../api/admin/protocol.js';
-import { dispatch } from '../api/admin/request-table.js';
-import type { HandlersOf } from '../api/admin/request-table.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { relayConsole } from './console-link.js';
-import { serveDiskSession } from './disk-link.js';
-import { DiskSession } from './disk-session.js';
-import { hostRequests } from './host-requests.js';
+import type { HostHandlers } from './host-requests.js';
 import { clusterHere, clusterIn, replicaHere } from './hosted.js';
+import { launchHandlers, type LaunchMethod } from './launch-requests.js';
 import { leaveHost, tidyUnit } from './leave.js';
 import { prepareHost } from './local-host.js';
 import { receiveMedium } from './media-delivery.js';
 import { receive, receiveDisks } from './receive.js';
-import { hostHandlers } from './requests.js';
+import { hostedReplicas, replicaHandlers, replicasIn } from './replica-requests.js';
+import { machineHandlers } from './requests.js';
 import { requestedWords, restrictHandlers } from './restricted.js';
 import { SelftestAgent } from './selftest/agent.js';
+import { ServedSession } from './serve.js';
 import { watchTaps } from './tap-watch.js';
 import { answerTrial } from './trial/try-start.js';
 import { environmentFileOf, environmentText } from './unit.js';
 
-const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
+const help = `usage: falcon-host serve [DIR]         answers requests on standard input, one JSON object a line; DIR: about that cluster
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
        falcon-host receive-disks CLUSTER  then unpacks its disk images into the node's storage
        falcon-host receive-medium CLUSTER SHA256  stores a CD-ROM image from standard input
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
-       falcon-host disks CLUSTER       updates the replica's disks for falcon revert or falcon standby; on this machine: disks DIR NODE
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
        falcon-host try-start           tries the start of the replica that standard input describes, and prints the findings
@@ -49,46 +43,30 @@ For "falcon" on other machines, and for the units falcond@CLUSTER and falcon-tap
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
-type Handlers = HandlersOf<typeof hostRequests>;
-
-const selftest = new SelftestAgent(say);
-
-const allHandlers: Handlers = {
-  ...hostHandlers,
-  'selftest-open': (params) => {
-    // The cleanup must outlive the command that reads them.
-    for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
-    return selftest.open(params);
-  },
-  'selftest-exchange': (params) => selftest.exchange(params),
-  'selftest-kill': (params) => selftest.kill(params),
-  'selftest-close': () => selftest.close(),
-  'move-member': async (params) => {
-    // Loaded late: most sessions are health checks, which must start quickly.
-    const { moveMember } = await import('../operations/members/move-member.js');
-    await moveMember(params, { out: () => undefined, say: () => undefined });
-  },
-};
-
-/** Until standard input ends. */
-async function serve(handlers: Handlers): Promise<void> {
-  const splitter = new LineSplitter();
-  for await (const chunk of process.stdin) {
-    for (const line of splitter.take(chunk as Buffer)) void answer(line, handlers);
-  }
-}
-
-async function answer(line: string, handlers: Handlers): Promise<void> {
-  let id: Reply['id'] = null;
-  let reply: Reply;
-  try {
-    const request = parseRequest(line);
-    ({ id } = request);
-    reply = { id, result: await dispatch(hostRequests, handlers, request) };
-  } catch (error) {
-    reply = errorReply(id, error);
-  }
-  process.stdout.write(formatLine(reply));
+/** Until standard input ends. `directory`: of the one cluster that it is about; absent: those of this host. */
+async function serve(directory: string | undefined, restricted: boolean): Promise<void> {
+  // Steps and their cleanup must outlive the command that reads these.
+  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+  const replicas = directory === undefined ? hostedReplicas : replicasIn(directory);
+  const [session, selftest] = [new ServedSession(replicas), new SelftestAgent(say)];
+  const handlers: Omit<HostHandlers, LaunchMethod> = {
+    ...machineHandlers,
+    ...replicaHandlers(replicas),
+    ...session.handlers,
+    'selftest-open': (params) => selftest.open(params),
+    'selftest-exchange': (params) => selftest.exchange(params),
+    'selftest-kill': (params) => selftest.kill(params),
+    'selftest-close': () => selftest.close(),
+    'move-member': async (params) => {
+      // Loaded late: most sessions are health checks, which must start quickly.
+      const { moveMember } = await import('../operations/members/move-member.js');
+      await moveMember(params, { out: () => undefined, say: () => undefined });
+    },
+  };
+  const all = { ...handlers, ...(directory !== undefined && launchHandlers(directory, say)) };
+  await session
+    .serve(restricted ? restrictHandlers(handlers) : all, process.stdin, process.stdout)
+    .finally(() => selftest.close());
 }
 
 /** When a host boots, its address, its bridges and its storage may come up later. */
@@ -105,23 +83,15 @@ async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>
   }
 }
 
-/** The replica must resume even if the command that reads this process's output has died. */
-function serveDisks(place: ClusterPlace, node: NodeConfig): Promise<void> {
-  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
-  return serveDiskSession(new DiskSession(place, node, say), process.stdin, process.stdout);
-}
-
 async function main([verb, name, ...rest]: readonly string[], restricted: boolean): Promise<void> {
   if (verb === '--help' || verb === '-h') return void process.stdout.write(`${help}\n`);
   if (verb === 'restricted' && name === undefined)
     return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), true);
-  if (verb === 'serve' && name === undefined)
-    return serve(restricted ? restrictHandlers(allHandlers) : allHandlers).finally(() => selftest.close());
+  if (verb === 'serve' && rest.length === 0) return serve(name, restricted);
   if (verb === 'try-start' && name === undefined) return answerTrial();
-  if ((verb === 'watch' || verb === 'disks') && name !== undefined && rest.length === 1) {
+  if (verb === 'watch' && name !== undefined && rest.length === 1) {
     const place = openLastGood(name);
-    const node = nodeNamed(place.config, rest[0]!);
-    return verb === 'watch' ? watchTaps(place, node, false, say) : serveDisks(place, node);
+    return watchTaps(place, nodeNamed(place.config, rest[0]!), false, say);
   }
   if (verb === 'receive-medium' && rest.length === 1)
     return receiveMedium(clusterIn(name), rest[0]!, process.stdin);
@@ -130,9 +100,8 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
   if (verb === 'receive') return receive(cluster, restricted);
   if (verb === 'receive-disks') return receiveDisks(cluster);
   if (verb === 'console') return relayConsole(cluster);
-  if (verb === 'leave' || verb === 'tidy' || verb === 'watch' || verb === 'disks') {
+  if (verb === 'leave' || verb === 'tidy' || verb === 'watch') {
     const { node, ...place } = replicaHere(cluster, openLastGood);
-    if (verb === 'disks') return serveDisks(place, node);
     if (verb === 'watch') return node.vm ? watchTaps(place, node, true, say) : undefined;
     return (verb === 'leave' ? leaveHost : tidyUnit)(place, node, say);
   }

@@ -1,5 +1,4 @@
 /** A cluster as a command sees it: its configuration, and for each replica the machine that it lives on. */
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { CallOptions } from '../api/admin/client.js';
@@ -16,20 +15,17 @@ import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { FalconError } from '../lib/errors.js';
-import { escapeControls } from '../lib/one-line.js';
 import type { ExaminedHost, Host } from './host.js';
-import { isHere } from './launch.js';
+import { hasOwnPart } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
-import { sessionWith, SshSession } from './ssh.js';
+import { currentCommand, sayOnStderr as say, sessionOf, sessionWith } from './sessions.js';
 import { hostedClusters } from './unit.js';
 
 export interface OpenCluster extends ClusterPlace {
   /** Errors: USAGE if there is no such node. */
   readonly host: (node: string) => Host;
 }
-
-const say = (line: string): void => void process.stderr.write(`${escapeControls(line)}\n`);
 
 /** Errors: those of openPlace. */
 export function openCluster(directory: string): OpenCluster {
@@ -46,30 +42,31 @@ export function openDespiteTypo(directory: string): OpenCluster {
   return withHosts(place);
 }
 
-/** `deniedMs`: as in SshSession. */
+/** `deniedMs`: as in HostSession. */
 export function withHosts(place: ClusterPlace, deniedMs = 0): OpenCluster {
-  const hosts = new Map<string, Host>();
+  const [local, served] = [new Map<string, Host | null>(), new Map<string, Host>()];
+  const servedHost = (node: NodeConfig): Host => {
+    const session = Object.assign(sessionOf(place, node), { deniedMs });
+    return new RemoteHost(session, place.config.cluster, node.name, boundsOf(place));
+  };
   return {
     ...place,
     host(name) {
       const node = nodeNamed(place.config, name);
-      const known = hosts.get(name);
-      if (known !== undefined) return known;
-      const { ssh } = node;
-      const own = ssh === null ? place : ownPart(place, node);
-      const host =
-        own === null
-          ? new RemoteHost(
-              Object.assign(sessionOf(node), { deniedMs }),
-              place.config.cluster,
-              name,
-              boundsOf(place),
-            )
-          : new LocalHost(own, node, say);
-      hosts.set(name, host);
-      return host;
+      // Under the lock, this machine too is reached through the session that holds its part.
+      const direct = currentCommand()?.lock
+        ? null
+        : local.getOrInsertComputed(name, () => localHost(place, node));
+      return direct ?? served.getOrInsertComputed(name, () => servedHost(node));
     },
   };
+}
+
+/** A host's replica runs from its own part of the cluster, whichever copy a command is given. null: it is on another machine. */
+function localHost(place: ClusterPlace, node: NodeConfig): Host | null {
+  if (node.ssh === null) return new LocalHost(place, node, say);
+  if (!hasOwnPart(place.config, node)) return null;
+  return new LocalHost(openLastGood(join(hostedClusters, place.config.cluster)), node, say);
 }
 
 /**
@@ -85,20 +82,6 @@ export function plannedHost(place: ClusterPlace, node: NodeConfig): ExaminedHost
     boundsOf(place),
     place.config,
   );
-}
-
-/** Only a node with an address of this machine can be this machine, and that test is the cheaper one. */
-function sessionOf(node: NodeConfig): SshSession {
-  return isHere(node) ? sessionWith(node.ssh ?? '') : new SshSession(node.ssh ?? '');
-}
-
-/**
- * What this machine has of the cluster, if it is the node's: its replica runs from there, and from no copy that a command may be
- * given. null: the machine is another one, or has none.
- */
-function ownPart({ config }: ClusterPlace, node: NodeConfig): ClusterPlace | null {
-  const directory = join(hostedClusters, config.cluster);
-  return isHere(node) && existsSync(join(directory, 'falcon.json')) ? openLastGood(directory) : null;
 }
 
 /** Whether the replicas live on machines of their own. */

@@ -1,4 +1,4 @@
-/** Another machine, as that of one replica: what is asked of it is done there by `falcon-host`. */
+/** The host of one replica, through a session with `falcon-host serve` there. */
 import type { HostFacts } from '../adapters/host-facts.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
 import type { CallOptions } from '../api/admin/client.js';
@@ -14,7 +14,7 @@ import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { Bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { asFalconError, errorAt, FalconError } from '../lib/errors.js';
+import { errorAt } from '../lib/errors.js';
 import type { Finding } from '../lib/finding.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
@@ -22,17 +22,18 @@ import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
-import type { SshSession } from './ssh.js';
+import type { HostSession } from './session.js';
+import type { StopCondition } from './stop-condition.js';
 import { noNeeds } from './trial/needs.js';
 
 export class RemoteHost implements Host {
-  private readonly session: SshSession;
+  private readonly session: HostSession;
   private readonly bounds: Bounds;
   private readonly replica: { readonly cluster: string; readonly node: string };
   private readonly examined: HostInput<'facts'>;
 
   constructor(
-    session: SshSession,
+    session: HostSession,
     cluster: string,
     node: string,
     own: Bounds = bounds,
@@ -71,22 +72,16 @@ export class RemoteHost implements Host {
     return this.request('start', this.replica, this.bounds.hostStartMs);
   }
 
-  async restart(): Promise<void> {
-    await this.request('restart', this.replica, this.bounds.hostStartMs);
+  async restart(condition: StopCondition): Promise<void> {
+    await this.request('restart', { ...this.replica, condition }, this.bounds.hostStartMs);
   }
 
-  stop(): Promise<boolean> {
-    return this.request('stop', this.replica, this.bounds.hostStopMs);
+  stop(condition: StopCondition): Promise<boolean> {
+    return this.request('stop', { ...this.replica, condition }, this.bounds.hostStopMs);
   }
 
-  async clearArchive(): Promise<boolean> {
-    try {
-      return await this.request('clear-backup', this.replica, this.bounds.hostStopMs);
-    } catch (error) {
-      // An older release has no snapshots to leave behind.
-      if (asFalconError(error).code === 'METHOD_UNKNOWN') return true;
-      throw error;
-    }
+  clearArchive(): Promise<boolean> {
+    return this.request('clear-backup', this.replica, this.bounds.hostStopMs);
   }
 
   disks(): Promise<NotedDisks> {
@@ -101,21 +96,16 @@ export class RemoteHost implements Host {
     return this.request('destroy', { ...this.replica, step }, bounds.hostRemoveMs);
   }
 
-  async checkShape(shape: Shape | null): Promise<ShapeOrder | null> {
-    try {
-      return await this.request('check-shape', { ...this.replica, shape }, bounds.hostFactsMs);
-    } catch (error) {
-      if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
-      throw new FalconError('CHANGE_REFUSED', `${this.replica.node} has an older release`, { cause: error });
-    }
+  checkShape(shape: Shape | null): Promise<ShapeOrder | null> {
+    return this.request('check-shape', { ...this.replica, shape }, bounds.hostFactsMs);
   }
 
   rehearseDiskMove(to: DiskPlacement): Promise<MoveTrial> {
     return this.request('rehearse-disk-move', { ...this.replica, ...to }, 2 * bounds.hostFactsMs);
   }
 
-  async switchDisks(to: DiskPlacement): Promise<void> {
-    await this.request('switch-disks', { ...this.replica, ...to }, bounds.hostFactsMs);
+  async switchDisks(to: DiskPlacement, judgedAfter: number): Promise<void> {
+    await this.request('switch-disks', { ...this.replica, ...to, judgedAfter }, bounds.hostFactsMs);
   }
 
   planning(config: ClusterConfig): ExaminedHost {
@@ -150,8 +140,8 @@ export class RemoteHost implements Host {
     return parseConfig(await this.request('config', this.replica));
   }
 
-  async configure(config: ClusterConfig): Promise<void> {
-    await this.request('configure', { ...this.replica, config });
+  async configure(config: ClusterConfig, expected: ClusterConfig): Promise<void> {
+    await this.request('configure', { ...this.replica, config, expected });
   }
 
   installed(): Promise<Build> {

@@ -53,7 +53,7 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
 
 function isClusterFile(directory: string, path: string): boolean {
   const own =
-    /^(launch\.lock|(secret(\.accepted|\.retired)?|restored\.json|falcon\.json\.last-good)(\.new-\d+)?|falcon\.json\.new-\d+)$/;
+    /^((launch|command)\.lock|(secret(\.accepted|\.retired)?|restored\.json|falcon\.json\.last-good)(\.new-\d+)?|falcon\.json\.new-\d+)$/;
   return own.test(basename(path)) || [mediaDirectory(directory), bootDirectory(directory)].includes(path);
 }
 

@@ -1,4 +1,4 @@
-/** What `falcon-host` does on a machine for commands on others. */
+/** The requests of `falcon-host serve` that are about the machine, or about a cluster that comes or goes. */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
@@ -15,17 +15,13 @@ import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { freeBytes, usedBytes } from '../adapters/host-facts.js';
 import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';
 import { hasSwtpm } from '../adapters/qemu/swtpm.js';
-import { adminRequests } from '../api/admin/admin-requests.js';
-import type { AdminInput, AdminMethod } from '../api/admin/admin-requests.js';
-import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/directory/cluster.js';
+import { diskPlaces, nodeNamed, writeConfig } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { parseConfig } from '../api/config/config.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { isRemovedBy } from '../api/config/membership.js';
-import type { HandlersOf } from '../api/admin/request-table.js';
 import { bootId } from '../lib/boot-id.js';
 import { hasGuest } from '../api/host/lifecycle.js';
-import { bounds } from '../lib/bounds.js';
 import { whyNoPort } from '../lib/bridge-port.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
@@ -33,47 +29,26 @@ import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
-import type { HostParams, hostRequests, HostSurvey } from './host-requests.js';
-import type { ExaminedHost } from './host.js';
-import { clusterHere, replicaHere } from './hosted.js';
+import type { HostHandlers, HostParams, HostSurvey } from './host-requests.js';
+import { clusterHere } from './hosted.js';
+import type { LaunchMethod } from './launch-requests.js';
 import { leftoversOf } from './leftovers.js';
-import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
+import { hostedReplicas, type ReplicaMethod } from './replica-requests.js';
 import { reserveHere } from './reservations.js';
-import { ArrivingDisks, freeMiBOf, putStorageAside } from './storage.js';
+import type { SessionMethod } from './serve.js';
+import { ordered } from './stop-condition.js';
+import { ArrivingDisks, putStorageAside } from './storage.js';
 import { defaultSshPort } from './this-machine.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
-/** All but `move-member`, which is an operation, and those of the self-test, which belong to a session. */
-export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' | `selftest-${string}`> = {
-  ask: ({ method, params, timeoutMs = bounds.adminRequestMs, ...replica }) => {
-    if (!Object.hasOwn(adminRequests, method)) throw new FalconError('METHOD_UNKNOWN', method);
-    // The daemon checks the parameters.
-    return hostIn(replica).ask(method as AdminMethod, params as AdminInput<AdminMethod>, { timeoutMs });
-  },
-  fate: (params) => hostIn(params).fate(),
-  journal: (params) => hostIn(params).journal(),
-  start: (params) => hostIn(params, clusterHere).start(),
-  restart: (params) => hostIn(params, clusterHere).restart(),
-  stop: (params) => hostIn(params).stop(),
-  config: (params) => hostIn(params).config(),
-  configure: (params) => hostIn(params).configure(parseConfig(params.config)),
-  'clear-backup': (params) => hostIn(params).clearArchive(),
-  disks: (params) => hostIn(params).disks(),
-  targets: (params) => hostIn(params).targets(),
-  destroy: (params) => hostIn(params).destroy(params.step),
-  'check-shape': (params) => hostIn(params).checkShape(params.shape),
-  'rehearse-disk-move': (params) => hostIn(params).rehearseDiskMove(params),
-  'switch-disks': (params) => hostIn(params).switchDisks(params),
-  'rdma-probe': (params) => examinedIn(params).probeRdma(params),
-  'port-probe': (params) => examinedIn(params).probePort(params),
-  secrets: (params) => hostIn(params).secrets(),
-  'change-secret': (params) => hostIn(params).changeSecret(params.step, Buffer.from(params.secret, 'hex')),
-  facts: (params) => examinedIn(params).facts(),
-  'try-start': (params) => examinedIn(params).tryStart(params),
-  installed: (params) => hostIn(params).installed(),
+/** `move-member` is an operation, and those of the self-test belong to a session. */
+export const machineHandlers: Omit<
+  HostHandlers,
+  ReplicaMethod | SessionMethod | LaunchMethod | 'move-member' | `selftest-${string}`
+> = {
   survey,
   reserve: reserveHere,
   cpu: ({ machineType, ...spec }) =>
@@ -88,7 +63,6 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
       throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
     return onNetwork(bridge, (device) => holderOf(device, address));
   },
-  storage: ({ path }) => ({ freeMiB: freeMiBOf(path) }),
   link: ({ address, bridges }) => linkAt(address, bridges),
   route: ({ to }) => sourceAddressFor(to),
   /** For the manager of a fleet. */
@@ -124,7 +98,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     const { node, directory, config: own } = clusterHere(cluster);
     if (!isRemovedBy(parseConfig(config), own, node.name))
       throw new FalconError('CHANGE_REFUSED', `${node.name} is on this host, and is still a member`);
-    await hostIn({ cluster, node: node.name }).stop();
+    await hostedReplicas.hostOf({ cluster, node: node.name }).stop(ordered);
     putStorageAside({ directory, config: own }, node);
     return renameAside(directory, join(hostedClusters, `.${cluster}.removed`));
   },
@@ -137,7 +111,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
     const { node } = clusterHere(cluster);
     if (nodeNamed(parseConfig(config), node.name).incarnation <= node.incarnation)
       throw new FalconError('MEMBER_REFUSED', `${node.name} is on this host, and is still a member`);
-    await hostIn({ cluster, node: node.name }).stop();
+    await hostedReplicas.hostOf({ cluster, node: node.name }).stop(ordered);
     const aside = join(hostedClusters, `.${cluster}.replaced`);
     rmSync(aside, { recursive: true, force: true });
     renameSync(place, aside);
@@ -156,25 +130,6 @@ export function arriving(cluster: string): string {
   return join(hostedClusters, `.${cluster}.arriving`);
 }
 
-function hostIn({ cluster, node: name }: HostParams<'fate'>, find = replicaHere): LocalHost {
-  const place = find(cluster, openLastGood);
-  const node = nodeNamed(place.config, name);
-  if (node !== place.node)
-    throw new FalconError('HOST_WRONG', `this is the machine of ${place.node.name}, not of ${node.name}`);
-  return new LocalHost(place, node, (line) => void process.stderr.write(`${line}\n`));
-}
-
-/** The host need not have a part of the cluster that is planned. */
-function examinedIn(params: HostParams<'facts'>): ExaminedHost {
-  if (params.planned === undefined) return hostIn(params);
-  const config = parseConfig(params.planned);
-  if (config.cluster !== params.cluster)
-    throw new FalconError('REQUEST_INVALID', `the configuration is of ${config.cluster}`);
-  const directory = join(hostedClusters, params.cluster);
-  if (existsSync(directory)) return hostIn(params).planning(config);
-  return new LocalHost({ directory, config }, nodeNamed(config, params.node), () => undefined);
-}
-
 /**
  * `boot`: the run of this machine that is meant. An order that comes late must not start what runs elsewhere by now. Errors: NOT_STARTED if it does not run here for
  * sure; any other: it may.
@@ -185,7 +140,7 @@ async function startAlone(params: HostParams<'start-alone'>): Promise<boolean> {
     throw new FalconError('NOT_STARTED', 'this machine has booted since the order was given');
   const { node, ...place } = clusterHere(cluster);
   obey(place.config.cluster, token);
-  const host = hostIn(params);
+  const host = hostedReplicas.hostOf(params);
   const permit = new Permit(place, node);
   permit.untilBoot();
   // A start whose answer was lost is asked for again, and what could go wrong with that must not end the VM.
@@ -199,7 +154,7 @@ async function startAlone(params: HostParams<'start-alone'>): Promise<boolean> {
     if (hasGuest(place, node.name)) throw error;
     // Nothing may try again by itself: the VM goes elsewhere.
     permit.withhold();
-    await host.stop();
+    await host.stop(ordered);
     throw new FalconError('NOT_STARTED', messageOf(error), { cause: error });
   }
 }

@@ -16,17 +16,17 @@ import {
 } from '../api/directory/cluster.js';
 import { parseConfig } from '../api/config/config.js';
 import type { ClusterConfig } from '../api/config/config.js';
-import type { HandlersOf } from '../api/admin/request-table.js';
 import { isRecord } from '../api/schema.js';
 import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord } from '../lib/forced-file.js';
 import { addressesOf } from '../paths/pairs.js';
-import type { HostParams, hostRequests } from './host-requests.js';
+import type { HostHandlers, HostParams } from './host-requests.js';
 import { clusterHere, replicaHere } from './hosted.js';
+import type { LaunchMethod } from './launch-requests.js';
 import { hostedClusters } from './unit.js';
 
-type Handlers = HandlersOf<typeof hostRequests>;
+type Handlers = Omit<HostHandlers, LaunchMethod>;
 
 /** The words before it make the client's login root. They are never run here. */
 const served = /(?:^| )falcon-host (serve|(?:receive|receive-disks|console) [a-z0-9-]+)$/;
@@ -99,10 +99,6 @@ export function restrictHandlers(handlers: Handlers): Handlers {
         );
       return handlers['move-member'](params);
     },
-    storage: (params) => {
-      allowedPaths().require({ field: 'nodes[].storage', path: params.path });
-      return handlers.storage(params);
-    },
     facts: (params) => {
       requirePlanned(params);
       return handlers.facts(params);
@@ -123,6 +119,9 @@ export function restrictHandlers(handlers: Handlers): Handlers {
     },
     'rehearse-disk-move': refuseDiskMove,
     'switch-disks': refuseDiskMove,
+    'disk-session': () => {
+      throw new FalconError('HOST_RESTRICTED', 'use your own key for falcon revert and falcon standby');
+    },
     'change-secret': () => {
       throw new FalconError('HOST_RESTRICTED', 'use your own key to change the secret');
     },

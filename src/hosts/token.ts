@@ -38,24 +38,3 @@ export function obey(cluster: string, token: unknown, folder = ordersFolder): vo
   mkdirSync(folder, { recursive: true, mode: 0o700 });
   replaceFile(path, `${String(view)}.${String(op)}`);
 }
-
-/** In the environment of a command that a manager runs on a host. */
-const variable = 'FALCON_ORDER';
-
-/** The words of a command that its host refuses once it has seen a newer order about the VM of `cluster`. */
-export function ordered(
-  cluster: string,
-  { manager, view, op }: ManagerToken,
-  words: readonly string[],
-): readonly string[] {
-  return ['env', `${variable}=${cluster}:${manager}:${view}.${op}`, ...words];
-}
-
-/** Before a command does anything. Errors: those of `obey`. */
-export function obeyEnvironment(): void {
-  const order = process.env[variable];
-  if (order === undefined) return;
-  const [, cluster, manager, view, op] = /^([a-z0-9-]+):([a-z0-9-]+):(\d+)\.(\d+)$/.exec(order) ?? [];
-  if (cluster === undefined) throw new FalconError('REQUEST_INVALID', `${variable} is ${order}`);
-  obey(cluster, { manager, view: Number(view), op: Number(op) });
-}

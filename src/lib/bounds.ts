@@ -55,6 +55,22 @@ export const defaultBounds = {
   /** Measuring a disk, trying KVM. */
   hostFactsMs: 60_000,
 
+  // a VM's lock, and the guards of steps
+  /** A host ends the lock of a command from which it has received nothing for so long. */
+  lockSilenceMs: 30_000,
+  /** How often a host looks whether its lock was broken, or its holder is silent. */
+  lockCheckMs: 500,
+  /** A command waits so long for another one's lock. That outlasts a silent holder. */
+  lockWaitMs: 35_000,
+  /** Once a majority is locked, the other hosts get so long to reply before the command begins. */
+  lockStragglerMs: 1_000,
+  /** `falcon unlock` lets a step that is under way finish for so long, and then kills it. */
+  lockBreakMs: 10_000,
+  /** A host that cannot ask the primary accepts a command's reading of the verdict for so long. */
+  verdictFreshMs: 10_000,
+  /** The grace of a shutdown that never cuts the power. */
+  neverMs: Number.MAX_SAFE_INTEGER,
+
   // the bootstrap
   /** From the connection to the end of the hellos. */
   bootstrapHandshakeMs: 3_000,
@@ -232,8 +248,6 @@ export const defaultBounds = {
   /** It abandons a host that takes longer for a step, or applies its writes more slowly. */
   diskSessionCallMs: 300_000,
   diskUpdateMinBytesPerMs: 1024,
-  /** A host aborts a command that is silent for so long, and starts its replica again. */
-  diskSessionSilenceMs: 60_000,
   /** A snapshot into the VM's own directory is aborted when less is free there. */
   ownRepositoryReserveBytes: 512 * 1024 * 1024,
   /** A snapshot or a revert waits so long for a scheduled backup that is running. */

@@ -72,6 +72,8 @@ export const errorTable = {
   NOT_INITIALISED: { severity: 'error', exit: x.notInitialised, text: 'the directory holds no cluster' },
   ALREADY_RUNNING: { severity: 'error', exit: x.alreadyRunning, text: 'already running' },
   LOCK_UNUSABLE: { severity: 'error', exit: x.failure, text: 'a lock cannot be taken' },
+  VM_LOCKED: { severity: 'error', exit: x.refused, text: 'another command is changing the VM' },
+  LOCK_LOST: { severity: 'error', exit: x.failure, text: "the command has lost the VM's lock" },
   CLUSTER_ELSEWHERE: {
     severity: 'error',
     exit: x.alreadyRunning,
@@ -99,7 +101,6 @@ export const errorTable = {
 
   // other machines
   HOST_UNREACHABLE: { severity: 'error', exit: x.unreachable, text: 'the host cannot be reached' },
-  HOST_COMMAND_FAILED: { severity: 'error', exit: x.failure, text: 'a command failed on another host' },
   HOST_RESTRICTED: { severity: 'error', exit: x.refused, text: 'the host does not allow this' },
   REHEARSAL_FAILED: { severity: 'error', exit: x.refused, text: 'the hosts cannot run the VM' },
   HOST_WRONG: { severity: 'error', exit: x.configuration, text: 'this is another host' },
@@ -203,6 +204,8 @@ export const errorTable = {
   AGENT_FAILED: { severity: 'error', exit: x.failure, text: 'the guest agent reports an error' },
   NO_DISPLAY: { severity: 'error', exit: x.refused, text: 'the VM has no display' },
   CONSOLE_CLOSED: { severity: 'error', exit: x.failure, text: 'the connection to the console has ended' },
+  SHUTDOWN_TIMEOUT: { severity: 'error', exit: x.timeout, text: 'the guest has not shut down' },
+  SHUTDOWN_REFUSED: { severity: 'error', exit: x.refused, text: 'the guest cannot be shut down' },
   REBOOT_TIMEOUT: { severity: 'error', exit: x.timeout, text: 'the VM has not restarted' },
   QMP_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU refused a command' },
   QMP_TIMEOUT: { severity: 'error', exit: x.timeout, text: 'QEMU did not answer in time' },

@@ -85,8 +85,6 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   HARD_STATE_FAILED:
     "Repair or free the file system of the node's directory. A running replica retries by itself; otherwise run `falcon up --node`.",
   HARD_STATE_LOST: `Do not restore or copy a vote file: the member could vote twice. ${replace}`,
-  HOST_COMMAND_FAILED:
-    'The detail has the last line that the command printed. Follow the remedy for the code in it.',
   HOST_EVENTS:
     "Let the daemon read the kernel's log and trace events. Until then, [hardware errors](../concepts/fault-detection.md) may go unnoticed.",
   HOST_MEMORY:
@@ -106,6 +104,14 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   LAN_SILENT: "Check this host's uplink, bridge and firewall on the VM's network.",
   LEADERSHIP_LOST: 'Check with `falcon status` whether the request took effect, and repeat it if not.',
   LIBVIRT_FAILED: 'Check that libvirtd runs and that `--connect` names it, then run the command again.',
+  LOCK_LOST:
+    'The hosts have refused its remaining steps. Check `falcon health`, and run the command again to finish it.',
+  VM_LOCKED:
+    'Nothing changed. Retry when the command that the detail names has ended. If it hangs, `falcon unlock` [breaks its lock](../operating/lock.md).',
+  SHUTDOWN_TIMEOUT:
+    'The guest keeps running, and may still be shutting down: see `falcon console`. Retry, or pass `--timeout` or `--force` to cut its power.',
+  SHUTDOWN_REFUSED:
+    'The guest is unchanged. Follow `falcon health` until the VM has a primary and a running guest, or pass `--force` to cut its power.',
   LOCK_UNUSABLE: 'Check that the directory is writable, and that its file system supports `flock`.',
   LOG_DAMAGED: "The replica fetches the log from its peers. Check the health of the log's disk.",
   MEDIA_INVALID: 'Restore the named file in `DIR/media`, from another host or from its source.',

@@ -2,16 +2,13 @@
  * Real hosts, over ssh. A host is healthy if `falcon-host` answers there, and active if its neighbours
  * observe it. `falcon-host` moves a VM's members, on a host that has the VM.
  */
-import { join } from 'node:path';
-
 import { parseConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import type { Activity, HostRecord, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
 import type { HostInput } from '../hosts/host-requests.js';
 import { relocate } from '../hosts/relocation.js';
-import { commandThere, sshPort, SshSession } from '../hosts/ssh.js';
-import { ordered } from '../hosts/token.js';
-import { hostedClusters } from '../hosts/unit.js';
+import { HostSession } from '../hosts/session.js';
+import { sshPort } from '../hosts/ssh.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { speaksForAll, stateOf } from './member-state.js';
@@ -26,7 +23,7 @@ const silencesMax = 3;
 const silencesAtStartMax = 15;
 
 export class KvmHosts implements HostProvider, VmProvider {
-  private readonly sessions = new Map<string, SshSession>();
+  private readonly sessions = new Map<string, HostSession>();
   private readonly silences = new Map<string, number>();
   private readonly manager: string;
 
@@ -149,8 +146,8 @@ export class KvmHosts implements HostProvider, VmProvider {
     this.sessions.clear();
   }
 
-  private session(reach: string): SshSession {
-    const known = this.sessions.get(reach) ?? new SshSession(reach);
+  private session(reach: string): HostSession {
+    const known = this.sessions.get(reach) ?? new HostSession(reach);
     this.sessions.set(reach, known);
     return known;
   }
@@ -172,22 +169,10 @@ export async function moveMember(
   signal: AbortSignal,
 ): Promise<void> {
   if (signal.aborted) throw new FalconError('LEADERSHIP_LOST', 'nothing is done any more');
-  const session = new SshSession(reach);
+  const session = new HostSession(reach);
   try {
     await session.request('move-member', order, bounds.adminDisksMs, signal);
-  } catch (error) {
-    const { code, node } = asFalconError(error);
-    // With a node, the error comes from within the operation.
-    if (code !== 'METHOD_UNKNOWN' || node !== undefined) throw error;
-    await commandThere(reach, ordered(order.cluster, order.token, commandOf(order)), signal);
   } finally {
     session.close();
   }
-}
-
-/** For a host whose release has no `move-member`. */
-function commandOf({ cluster, node, host, stop }: HostInput<'move-member'>): string[] {
-  const member = [join(hostedClusters, cluster), '--node', node];
-  if (host === null) return ['falcon', 'up', ...member, '--no-wait'];
-  return ['falcon', 'member', 'replace', ...member, '--host', host, '--start', ...(stop ? ['--stop'] : [])];
 }

@@ -1,5 +1,4 @@
 /** Reserving a backup: the primary moves protection to other members, and sends this one no checkpoints. */
-import { isLegacy } from '../api/admin/protection.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -8,10 +7,9 @@ const renewalsPerTerm = 5;
 
 /** Lasts bounds.backupKeepMs. A failure is not reported: callers go by the verdict, which shows whether it took effect. */
 export async function reserve(place: OpenCluster, backup: ReplicaStatus): Promise<void> {
-  const method = isLegacy(backup) ? 'keep-disks' : 'reserve';
   await place
     .host(backup.node)
-    .ask(method)
+    .ask('reserve')
     .catch(() => undefined);
 }
 

@@ -72,7 +72,7 @@ const drive = word.describe('The CD-ROM drive.');
 
 export const actionInputs = {
   start: z.strictObject({ node: nodeName.optional().describe('Start only this replica.') }),
-  shutdown: z.strictObject({}),
+  shutdown: z.strictObject({ force: z.boolean().optional().describe('Cut the power at once.') }),
   reboot: z.strictObject({}),
   backup: z.strictObject({}),
   snapshot: z.strictObject({ name: word.describe("The snapshot's name.") }),

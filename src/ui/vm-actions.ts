@@ -1,11 +1,7 @@
 /** Runs the actions on a VM, one at a time. They take minutes, so a request only begins them. */
 import { openCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
 import { runScheduled } from '../operations/archive/schedule.js';
-import { restartVm } from '../operations/lifecycle/restart-vm.js';
-import { startCluster } from '../operations/lifecycle/start.js';
-import { stopReplicas } from '../operations/lifecycle/stop.js';
 import type { Output } from '../operations/output.js';
 import { runFalcon } from './run-falcon.js';
 import type { ActionInputs, ActionName, ActionView } from './schemas.js';
@@ -18,15 +14,11 @@ export type Operations = {
 export function operationsOn(directory: string): Operations {
   return {
     // The page shows the boot, and a server that is stopped meanwhile must not take the VM with it.
-    async start(output, { node = null }) {
-      if ((await startCluster(directory, { node, noWait: true }, output)) !== exitCodes.ok)
-        throw new FalconError('START_FAILED', 'not all replicas have started');
-    },
-    shutdown: (output) => stopReplicas(directory, { node: null, graceMs: bounds.guestShutdownMs }, output),
-    async reboot(output) {
-      await restartVm(openCluster(directory), { how: 'reboot', timeoutMs: bounds.guestShutdownMs }, output);
-      output.out('the VM is booting');
-    },
+    start: (output, { node = null }) =>
+      runFalcon(['up', directory, '--no-wait', ...(node === null ? [] : ['--node', node])], output),
+    shutdown: (output, { force = false }) =>
+      runFalcon(['down', directory, ...(force ? ['--force'] : [])], output),
+    reboot: (output) => runFalcon(['reboot', directory], output),
     backup: (output) => runScheduled(openCluster(directory), false, output),
     snapshot: (output, { name }) => runFalcon(['snapshot', directory, name], output),
     revert: (output, { point }) => runFalcon(['revert', directory, point, '--yes'], output),

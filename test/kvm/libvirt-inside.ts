@@ -99,7 +99,7 @@ try {
   await across('protect', () => protect(host));
   const { vm } = loadConfig(host.cluster);
   await across('failover', () => shop.killPrimary());
-  const wishes = { uri: host.uri, check: false, reboot: false, images: null, bridges: [] };
+  const wishes = { uri: host.uri, check: false, reboot: false, images: null, bridges: [], cutAfterMs: null };
   await across('unprotect', () => unprotectVm(host.cluster, wishes, output));
   const cpu = vm.kind === 'qemu' ? (vm.domain?.cpu ?? {}) : {};
   process.stdout.write(`${JSON.stringify({ bootLog, cpu, served, clockSteps } satisfies LibvirtResults)}\n`);

@@ -280,6 +280,7 @@ async function main(): Promise<void> {
       if (answers === behaviour.failsAfterAnswers) setTimeout(() => fail(behaviour), 10);
       return status();
     },
+    verdict: () => ({ verdict: behaviour.passive === true ? null : verdict() }),
     shutdown: () => {
       if (behaviour.stubborn !== true) setTimeout(stop, 10);
       return { stopping: true };

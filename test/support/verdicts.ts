@@ -66,7 +66,7 @@ export function respondingCluster(
   const host = (node: string): Host => {
     const ask = (method: string, params: unknown): Promise<unknown> =>
       new Promise((resolve) => resolve(respond(node, method, params)));
-    return { ask } as Host;
+    return { ask, fate: () => Promise.resolve({ running: true, ended: null, at: 0 }) } as Host;
   };
   return { directory: '/nonexistent', config, host };
 }

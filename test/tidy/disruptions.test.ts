@@ -51,20 +51,14 @@ const callers: Readonly<Record<string, readonly string[]>> = {
   'api/host/lifecycle#stopDaemons': ['hosts/launch', 'hosts/local-host', 'operations/lifecycle/retire'],
   'hosts/local-host#tidyHost': ['hosts/leave'],
   // These are an operator's order.
-  'api/host/lifecycle#stopCluster': [
-    'hosts/launch',
-    'hosts/selftest/agent',
-    'operations/lifecycle/destroy',
-    'operations/lifecycle/stop',
-  ],
-  'hosts/launch#takeBack': ['operations/lifecycle/start'],
+  'api/host/lifecycle#stopCluster': ['hosts/launch', 'hosts/launch-requests', 'hosts/selftest/agent'],
+  'hosts/launch#takeBack': [],
+  'hosts/launch#undoStart': ['hosts/launch-requests'],
 };
 
 const usesInHandlers = [
   // SIGKILL for a QEMU that has ignored the SIGTERM of an allowed end.
   'adapters/qemu/machine uses adapters/qemu/qemu-process#kill',
-  // With `up --foreground` the operator has ordered that the VM ends with the command.
-  'operations/lifecycle/start uses hosts/launch#takeBack',
 ];
 
 /** Acts that are data: log entries, disk notes, signals, and commands to QEMU or libvirt. */

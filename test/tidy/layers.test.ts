@@ -69,7 +69,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     archive: ['observe'],
     check: ['observe'],
     hardware: ['check'],
-    lifecycle: ['check', 'hardware', 'observe'],
+    lifecycle: ['archive', 'check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
     revert: ['archive', 'lifecycle', 'observe'],

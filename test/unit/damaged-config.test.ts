@@ -49,7 +49,9 @@ void t.test('a replica is not stopped for a restart that a typo would fail', asy
   const { directory, path } = directoryWith(t, short);
   writeConfig(directory, parseConfig(short));
   writeFileSync(path, '{');
-  await t.rejects(withHosts(openLastGood(directory)).host('h1').restart(), { code: 'CONFIG_UNREADABLE' });
+  await t.rejects(withHosts(openLastGood(directory)).host('h1').restart({ when: 'ordered' }), {
+    code: 'CONFIG_UNREADABLE',
+  });
 });
 
 void t.test('a configuration from before the address filter does not gain one', (t) => {

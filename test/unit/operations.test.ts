@@ -5,9 +5,11 @@ import { chooseSource, requireUntouched, whileCurrent } from '../../src/operatio
 import { letGo } from '../../src/operations/lifecycle/leaving.js';
 import { commitReplacement } from '../../src/operations/members/replacement.js';
 import { memberWaitStatus } from '../../src/operations/observe/member-wait.js';
-import { powerOn, shutDownGuest } from '../../src/operations/lifecycle/vm-power.js';
+import { shutDownGuest } from '../../src/operations/lifecycle/shutdown.js';
+import { powerOn } from '../../src/operations/lifecycle/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';
+import { MockClock } from '../support/mock-clock.js';
 import { rowsOf, scriptedCluster } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';
 
@@ -40,7 +42,7 @@ t.test('a member that the majority needs is not stopped', async (t) => {
   t.notOk(cluster.requests.includes('h1 transfer-leader'));
 });
 
-t.test('down reports each power cut', async (t) => {
+t.test('down cuts the power only after a time that it was given, and reports it', async (t) => {
   const down = async (first: Situation, lastHalt: 'cut' | 'poweroff' = 'poweroff'): Promise<string> => {
     const cluster = scriptedCluster(first, {
       'h1 power': { outage: 'stopped', power: { desired: 'down', lastHalt } },
@@ -51,9 +53,20 @@ t.test('down reports each power cut', async (t) => {
   };
   t.equal(await down({}), 'h1 power; the guest has shut down');
   t.equal(await down({}, 'cut'), "h1 power; cut the VM's power: the guest did not shut down within 9 s");
-  t.match(await down({ legacy: ['h1'] }), /^cut the VM's power: h1 runs an older release/);
   t.match(await down({ primary: null }), /^cut the VM's power: no primary/);
   t.equal(await down(stopped), '', 'a stopped VM stays stopped');
+});
+
+t.test('a guest that is slow to shut down, or has no primary, is left as it is', async (t) => {
+  new MockClock(t).run();
+  const slow = scriptedCluster({}, { 'h1 power': { power: { desired: 'down', lastHalt: null } } });
+  await t.rejects(shutDownGuest(slow, null, quiet), { code: 'SHUTDOWN_TIMEOUT', detail: /after 180 s/ });
+  t.same(slow.params, [{ desired: 'down', graceMs: Number.MAX_SAFE_INTEGER }, { desired: 'running' }]);
+  for (const situation of [{ primary: null }, { outage: 'waiting' }] as const) {
+    const cluster = scriptedCluster(situation);
+    await t.rejects(shutDownGuest(cluster, null, quiet), { code: 'SHUTDOWN_REFUSED', detail: /--force/ });
+    t.same(cluster.requests, []);
+  }
 });
 
 t.test('only a stopped VM is powered on', async (t) => {
@@ -86,7 +99,6 @@ t.test('a backup replica is synced before it is read, and not after', async (t) 
     );
   };
   t.equal(await before({}), 'h2 reserve, h1 sync');
-  t.equal(await before({ legacy: ['h2'] }), 'h1 sync, h1 sync, h2 keep-disks');
   const row = rowsOf({})[1]!;
   t.throws(
     () => requireUntouched(row, { ...row, guest: { ...row.guest, syncOp: 9 } }),

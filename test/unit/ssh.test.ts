@@ -7,7 +7,8 @@ import t from 'tap';
 import { nodeNames } from '../../src/operations/create/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
 import { RemoteHost } from '../../src/hosts/remote-host.js';
-import { sshPort, SshSession } from '../../src/hosts/ssh.js';
+import { HostSession } from '../../src/hosts/session.js';
+import { sshPort } from '../../src/hosts/ssh.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { moveMember } from '../../src/manager/kvm.js';
@@ -48,7 +49,7 @@ t.test('CPU probes run on the other machine', async (t) => {
 
 t.test('the other end answers, each request its own', async (t) => {
   withSsh(t, 'exec sh -c "$command"');
-  const session = new SshSession('root@h1');
+  const session = new HostSession('root@h1');
   const answers = await Promise.all([
     refusal(session.request('fate', nobody, timeoutMs)),
     refusal(session.request('juggle' as 'fate', nobody, timeoutMs)),
@@ -74,7 +75,7 @@ t.test('what no session comes of is said', async (t) => {
   for (const [script, expected] of cases) {
     await t.test(script, async (t) => {
       withSsh(t, script);
-      t.match(await refusal(new SshSession('root@h1').request('fate', nobody, timeoutMs)), expected);
+      t.match(await refusal(new HostSession('root@h1').request('fate', nobody, timeoutMs)), expected);
     });
   }
 });
@@ -87,7 +88,7 @@ t.test('a caller that polls does not repeat a login that was denied', async (t) 
   ] as const) {
     const attempts = join(temporaryDirectory(t), 'attempts');
     withSsh(t, `printf x >>${attempts}; echo ${said} >&2; exit 255`);
-    const session = Object.assign(new SshSession('root@h1'), { deniedMs });
+    const session = Object.assign(new HostSession('root@h1'), { deniedMs });
     for (let i = 0; i < 3; i++) t.match(await refusal(session.request('fate', nobody, timeoutMs)), said);
     t.equal(readFileSync(attempts, 'utf8').length, expected);
   }
@@ -95,7 +96,7 @@ t.test('a caller that polls does not repeat a login that was denied', async (t) 
 
 t.test('what a login shell prints is skipped', async (t) => {
   withSsh(t, `printf 'Welcome\\n{"id":1}\\nno newline'; exec sh -c "$command"`);
-  t.match(await new SshSession('root@h1').request('health', {}, timeoutMs), { boot: String });
+  t.match(await new HostSession('root@h1').request('health', {}, timeoutMs), { boot: String });
 });
 
 t.test('ports and IPv6 addresses, as ssh itself reads them', async (t) => {
@@ -141,33 +142,9 @@ t.test("the manager's order to move a member is a request, and its refusal has a
   });
 });
 
-t.test('a host of an older release gets the order as a command', async (t) => {
-  const words = join(temporaryDirectory(t), 'words');
-  withSsh(
-    t,
-    `case $command in
-*serve) read -r _; echo '{"id":1,"error":{"code":"METHOD_UNKNOWN","message":"move-member"}}'; cat >/dev/null;;
-*) echo "$command" >"${words}"; case $command in *--stop) echo 'falcon: MEMBER_REFUSED: not now' >&2; exit 8;; esac;;
-esac`,
-  );
-  const { signal } = new AbortController();
-  await t.rejects(moveMember('root@h1', move, signal), {
-    code: 'HOST_COMMAND_FAILED',
-    detail: 'root@h1: falcon: MEMBER_REFUSED: not now',
-  });
-  const order = 'env FALCON_ORDER=none-00000000:fleet-1:2.3 falcon';
-  const member = '/var/lib/falcon/none-00000000 --node h1';
-  t.match(
-    readFileSync(words, 'utf8'),
-    `${order} member replace ${member} --host root@h4=10.0.0.4 --start --stop\n`,
-  );
-  await moveMember('root@h1', { ...move, host: null }, signal);
-  t.match(readFileSync(words, 'utf8'), `${order} up ${member} --no-wait\n`);
-});
-
 t.test('a console on another machine', async (t) => {
   const open = () =>
-    new RemoteHost(new SshSession('root@h1'), nobody.cluster, nobody.node).console({
+    new RemoteHost(new HostSession('root@h1'), nobody.cluster, nobody.node).console({
       method: 'serial',
       params: {},
     });
@@ -182,6 +159,6 @@ t.test('a console on another machine', async (t) => {
   });
   await t.test('reports why the other end has failed', async (t) => {
     withSsh(t, 'exec sh -c "$command"');
-    t.match(await refusal(open()), /^HOST_UNREACHABLE.*NOT_INITIALISED/);
+    t.match(await refusal(open()), /^NOT_INITIALISED.*root@h1/);
   });
 });

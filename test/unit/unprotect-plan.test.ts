@@ -140,18 +140,17 @@ void t.test('what is left on each host is listed with the command that removes i
   for (const folder of [aside, join(hosted, '.falcon-00000002.removed-1')]) mkdirSync(folder);
   writeFileSync(join(aside, 'disk'), Buffer.alloc(5 << 19, 1), { flush: true });
   const node = { ...running.node, ssh: 'root@h1' };
-  const former = [2, 3, 4].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}`, ssh: `root@h${n}` }));
+  const former = [2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}`, ssh: `root@h${n}` }));
   const membership = { recoveries: 0, view: 1, count: 1, retired: 1, ids: { h1: 0 }, learner: null, former };
   const alone = parseConfig({ ...config, nodes: [node], membership });
   const lines = await describeLeftovers({ directory, config: alone }, node, [], (ssh) =>
     ssh === 'root@h2'
       ? Promise.resolve(leftoversOf(config.cluster, hosted))
-      : Promise.reject(new FalconError(ssh === 'root@h3' ? 'HOST_UNREACHABLE' : 'METHOD_UNKNOWN', ssh)),
+      : Promise.reject(new FalconError('HOST_UNREACHABLE', ssh)),
   );
   t.same(lines, [
     'left on the hosts:',
     `  root@h2: a former replica, 3 MiB. Remove it: rm -r ${aside}`,
     '  root@h3: unreachable, so it may still have its replica and daemon. Remove them there: falcon destroy /var/lib/falcon/falcon-00000001',
-    '  root@h4: a former replica. Remove it: rm -r /var/lib/falcon/.falcon-00000001.removed-*',
   ]);
 });

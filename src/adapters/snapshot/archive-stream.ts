@@ -14,8 +14,9 @@ import type { Writable } from 'node:stream';
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
+import { ChunkReader } from '../../lib/chunk-reader.js';
 import { mebibyte } from '../../lib/disks.js';
-import { FalconError } from '../../lib/errors.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Range } from './archive-filter.js';
 import { DeltaReference } from './delta-reference.js';
 import type { ChunkDigests, DeltaSource } from './delta-reference.js';
@@ -23,8 +24,7 @@ import type { ImageWriter } from './image-writer.js';
 import { decompress, encodeDelta } from './page-delta.js';
 import { chunksOf } from './ranges.js';
 
-const marker = Buffer.from('\nfalcon-backup-stream 1\n');
-const greetingMaxBytes = 64 * 1024;
+const marker = 'falcon-backup-stream 1';
 /** u16 type, u16 file, u32 length, u64 offset. */
 const headerBytes = 16;
 const frameTypes = { begin: 1, data: 2, zeros: 3, end: 4, ask: 5, delta: 6 } as const;
@@ -68,7 +68,7 @@ export class BackupSender {
   }
 
   async begin(head: StreamHead): Promise<void> {
-    await this.write(marker);
+    await this.write(Buffer.from(`\n${marker}\n`));
     await this.frame(frameTypes.begin, 0, 0, Buffer.from(JSON.stringify(head)));
   }
 
@@ -243,20 +243,18 @@ interface Frame {
 }
 
 class FrameReader {
-  private readonly chunks: AsyncIterator<Buffer>;
+  private readonly reader: ChunkReader;
   private readonly hash = createHash('sha256');
-  private held: Buffer = Buffer.alloc(0);
 
   constructor(stream: AsyncIterable<Buffer>) {
-    this.chunks = stream[Symbol.asyncIterator]();
+    this.reader = new ChunkReader(stream);
   }
 
   async skipGreeting(): Promise<void> {
-    while (!this.held.includes(marker)) {
-      if (this.held.length > greetingMaxBytes) throw damaged('it does not begin');
-      await this.fill(this.held.length + 1);
-    }
-    this.held = this.held.subarray(this.held.indexOf(marker) + marker.length);
+    const hasBegun = await this.reader.skipPast(marker).catch((error: unknown) => {
+      throw asFalconError(error).code === 'REQUEST_TOO_LARGE' ? damaged('it does not begin') : error;
+    });
+    if (!hasBegun) throw endedEarly();
   }
 
   /** Of the frames that were read. */
@@ -279,22 +277,13 @@ class FrameReader {
   }
 
   private async take(length: number): Promise<Buffer> {
-    await this.fill(length);
-    const taken = this.held.subarray(0, length);
-    this.held = this.held.subarray(length);
+    const taken = await this.reader.take(length);
+    if (taken === null) throw endedEarly();
     this.hash.update(taken);
     return taken;
   }
+}
 
-  private async fill(length: number): Promise<void> {
-    if (this.held.length >= length) return;
-    const parts = [this.held];
-    for (let bytes = this.held.length; bytes < length;) {
-      const next = await this.chunks.next();
-      if (next.done === true) throw new FalconError('BACKUP_FAILED', 'the stream has ended early');
-      parts.push(next.value);
-      bytes += next.value.length;
-    }
-    this.held = Buffer.concat(parts);
-  }
+function endedEarly(): FalconError {
+  return new FalconError('BACKUP_FAILED', 'the stream has ended early');
 }

@@ -191,7 +191,9 @@ export const adminRequests = {
         .int()
         .min(0, 'must not be negative')
         .optional()
-        .describe('How long the guest may take to shut down before its power is cut.'),
+        .describe(
+          'How long the guest may take to shut down before its power is cut. Absent: it is never cut, and the order lapses if the guest has ignored it for three minutes.',
+        ),
     }),
     result: done,
   },

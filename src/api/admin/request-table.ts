@@ -22,6 +22,8 @@ export interface RequestSpec {
   readonly result: Returned<unknown>;
   /** The code for wrong parameters, where it is not REQUEST_INVALID. */
   readonly refusal?: 'CONFIG_INVALID';
+  /** Its parameters and its result may hold bytes (src/hosts/messages.ts). */
+  readonly isPacked?: true;
 }
 
 export type RequestTable = Readonly<Record<string, RequestSpec>>;

@@ -218,7 +218,7 @@ const qemuVmSchema = z.strictObject({
   readyTimeoutMs: milliseconds(second, hour)
     .default(120 * second)
     .describe(
-      'How long `falcon up` waits for the guest to become ready. The guest keeps running after that; with `--foreground` the command stops it.',
+      'How long `falcon up` waits for the guest to become ready. The guest keeps running after that; with `--foreground` the command shuts it down.',
     ),
   quorumReadyWaitMs: milliseconds(0, hour)
     .default(15 * second)

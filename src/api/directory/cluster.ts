@@ -7,6 +7,7 @@
  *   <dir>/<node>/disks/, disks.json       its disk images, and their recorded state
  *   <dir>/<node>/falcond.{log,pid}, *.sock     the running daemon and its QEMU
  *   <dir>/launch.lock, <node>/lock             held by the launcher, and by the daemon; both files stay
+ *   <dir>/command.lock                         held for the command that is changing the VM
  */
 import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,7 +1,7 @@
 import { exitCodes } from '../../lib/errors.js';
 import { forceBoot } from '../../operations/lifecycle/boot.js';
 import type { Command } from '../command.js';
-import { askToType } from '../consent.js';
+import { consentTo } from '../consent.js';
 
 export const boot: Command = {
   name: 'boot',
@@ -26,13 +26,7 @@ export const boot: Command = {
     yes: { type: 'boolean', help: 'do not ask' },
   },
   async run(directory, options, output) {
-    const confirm = options.flag('yes')
-      ? () => Promise.resolve()
-      : (names: readonly string[]) =>
-          askToType(
-            { purpose: 'To discard it', wanted: names.join(' '), declined: 'nothing was discarded' },
-            output,
-          );
+    const confirm = consentTo('To discard it', 'nothing was discarded', options, output);
     await forceBoot(directory, { node: options.value('node'), from: options.value('from'), confirm }, output);
     return exitCodes.ok;
   },

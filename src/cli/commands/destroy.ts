@@ -1,7 +1,7 @@
 import { exitCodes } from '../../lib/errors.js';
 import { destroyVm } from '../../operations/lifecycle/destroy.js';
 import type { Command } from '../command.js';
-import { askToType } from '../consent.js';
+import { consentTo } from '../consent.js';
 
 export const destroy: Command = {
   name: 'destroy',
@@ -15,10 +15,7 @@ export const destroy: Command = {
     yes: { type: 'boolean', help: 'do not ask' },
   },
   async run(directory, options, output) {
-    const confirm = async (wanted: string): Promise<void> => {
-      if (!options.flag('yes'))
-        await askToType({ purpose: 'To destroy it', wanted, declined: 'nothing was removed' }, output);
-    };
+    const confirm = consentTo('To destroy it', 'nothing was removed', options, output);
     await destroyVm(directory, { without: options.all('without'), confirm }, output);
     return exitCodes.ok;
   },

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 
-import { exitCodes } from '../../lib/errors.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
 import { parseAddress, parseCount } from '../../lib/typed-values.js';
 import { protectDomain } from '../../operations/libvirt/protect.js';
 import { unprotectVm } from '../../operations/libvirt/unprotect.js';
@@ -14,6 +14,7 @@ import {
   noteAssumptions,
   storageOption,
 } from '../new-cluster.js';
+import { cutAfterOf, cutOptions } from './down.js';
 
 const { host, witness, bridge, nodes, fabric, durability, lan } = clusterOptions;
 
@@ -101,6 +102,7 @@ export const unprotect: Command = {
   options: {
     ...sharedOptions,
     reboot: { type: 'boolean', help: 'shut the VM down, and start the domain' },
+    ...cutOptions,
     images: {
       type: 'string',
       value: 'DIR',
@@ -122,7 +124,10 @@ export const unprotect: Command = {
       ...{ uri: options.needed('connect'), check: options.flag('check'), reboot: options.flag('reboot') },
       ...{ images: pathOf(options, 'images'), bridges: options.value('bridge')?.split(',') ?? [] },
       accept: options.value('accept'),
+      cutAfterMs: cutAfterOf(options),
     };
+    if (params.cutAfterMs !== null && !params.reboot)
+      throw new FalconError('USAGE', '--force and --timeout need --reboot');
     await unprotectVm(directory, params, output);
     return exitCodes.ok;
   },

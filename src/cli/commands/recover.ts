@@ -1,6 +1,6 @@
 import { recoverCluster } from '../../operations/members/recover.js';
 import type { Command } from '../command.js';
-import { askToType } from '../consent.js';
+import { consentTo } from '../consent.js';
 
 export const recover: Command = {
   name: 'recover',
@@ -15,10 +15,7 @@ export const recover: Command = {
   },
   run(directory, options, output) {
     const from = options.needed('from');
-    const confirm = (): Promise<void> =>
-      options.flag('yes')
-        ? Promise.resolve()
-        : askToType({ purpose: 'To continue', wanted: from, declined: 'nothing was changed' }, output);
+    const confirm = consentTo('To continue', 'nothing was changed', options, output);
     return recoverCluster(directory, { from, confirm }, output);
   },
 };

@@ -3,12 +3,11 @@ import type { ArchiveTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
 import { takeSnapshot } from '../../operations/archive/snapshot.js';
-import { nameOfVm } from '../../operations/known-vms.js';
 import { revertVm } from '../../operations/revert/revert.js';
 import type { Command, Options } from '../command.js';
-import { askToType } from '../consent.js';
+import { consentTo } from '../consent.js';
 import { parseChoice } from '../repository-options.js';
-import { graceOf, graceOptions } from './down.js';
+import { cutAfterOf, cutOptions } from './down.js';
 
 const repository = {
   type: 'string',
@@ -44,22 +43,18 @@ export const revert: Command = {
   options: {
     repository,
     check: { type: 'boolean', help: 'verify the point, say what would be lost, and change nothing' },
-    ...graceOptions,
+    ...cutOptions,
     yes: { type: 'boolean', help: 'do not ask' },
   },
   run(directory, options, output) {
-    const confirm = async (): Promise<void> => {
-      if (options.flag('yes')) return;
-      const wanted = nameOfVm(openCluster(directory));
-      await askToType({ purpose: 'To revert it', wanted, declined: 'nothing was reverted' }, output);
-    };
+    const confirm = consentTo('To revert it', 'nothing was reverted', options, output);
     return revertVm(
       directory,
       {
         point: parseChoice(options.needed('POINT'), 'POINT', output),
         repository: repositoryOf(options),
         check: options.flag('check'),
-        graceMs: graceOf(options),
+        cutAfterMs: cutAfterOf(options),
         confirm,
       },
       output,

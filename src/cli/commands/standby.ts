@@ -4,10 +4,9 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { serveStandbyMetrics } from '../../metrics/standby.js';
 import type { StandbySample } from '../../metrics/standby.js';
-import { nameOfVm } from '../../operations/known-vms.js';
 import { followRepository, updateStandby } from '../../operations/revert/standby.js';
 import type { Command, Options, Output } from '../command.js';
-import { askToType } from '../consent.js';
+import { consentTo } from '../consent.js';
 
 export const standby: Command = {
   name: 'standby',
@@ -25,11 +24,7 @@ export const standby: Command = {
   },
   async run(directory, options, output) {
     const [from, endpoint] = [options.value('from'), endpointOf(options)];
-    const confirm = async (): Promise<void> => {
-      if (options.flag('yes')) return;
-      const wanted = nameOfVm(openCluster(directory));
-      await askToType({ purpose: 'To overwrite them', wanted, declined: 'nothing was overwritten' }, output);
-    };
+    const confirm = consentTo('To overwrite them', 'nothing was overwritten', options, output);
     const interrupt = new Interrupt();
     try {
       if (from !== null)

@@ -1,7 +1,6 @@
-import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { startCluster } from '../../operations/lifecycle/start.js';
-import { promote, refuseReplaced } from '../../operations/revert/promote.js';
+import { promote } from '../../operations/revert/promote.js';
 import type { Command } from '../command.js';
 
 export const up: Command = {
@@ -25,7 +24,6 @@ export const up: Command = {
     if (options.flag('promote') && node !== null)
       throw new FalconError('USAGE', '--promote starts the whole VM: it cannot be used with --node');
     if (options.flag('promote')) await promote(directory, allowTwin, output);
-    else if (node === null && !allowTwin) await refuseReplaced(openCluster(directory));
     return startCluster(
       directory,
       {

@@ -150,10 +150,12 @@ export async function verify(
 /** Sets the VM's desired power state. Errors: NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
 export async function power(
   engine: ReplicaEngine,
-  { desired, graceMs = bounds.guestShutdownMs }: AdminParams<'power'>,
+  { desired, graceMs }: AdminParams<'power'>,
 ): Promise<AdminResult<'power'>> {
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  demandDone(await engine.vm.admin.setPower(desired, graceMs), 'CHANGE_REFUSED');
+  // With `running`, it is the time for which a power-off still counts as the effect of an earlier press.
+  const fallbackMs = desired === 'down' ? bounds.neverMs : bounds.guestShutdownMs;
+  demandDone(await engine.vm.admin.setPower(desired, graceMs ?? fallbackMs), 'CHANGE_REFUSED');
   return {};
 }
 

@@ -98,7 +98,7 @@ export class SelftestAgent {
     const frozen = this.frozen === null ? null : daemonProcess(place.directory, this.frozen);
     if (frozen !== null) signalProcess(frozen, 'SIGKILL');
     if (charge.isLocal) await stopCluster(repositoryRoot, place, this.say);
-    else await new LocalHost(place, clusterHere(charge.cluster).node, this.say).stop();
+    else await new LocalHost(place, clusterHere(charge.cluster).node, this.say).stop({ when: 'ordered' });
     const kept = removeClusterFiles(place);
     if (kept.length > 0) throw new FalconError('DESTROY_FAILED', kept.join(', '));
   }

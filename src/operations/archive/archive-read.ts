@@ -151,12 +151,7 @@ export class LocalReplica {
   }
 
   private async mark(): Promise<void> {
-    const ask = (): Promise<{ lineage: readonly Branch[] }> =>
-      this.host.ask('disk-mark', {}, patience).catch((error: unknown) => {
-        if (asFalconError(error).code === 'METHOD_UNKNOWN') return { lineage: [] };
-        throw error;
-      });
-    this.lineage = (this.sealed ?? (await ask())).lineage;
+    this.lineage = (this.sealed ?? (await this.host.ask('disk-mark', {}, patience))).lineage;
   }
 
   private async plan(sizes: readonly number[], base: Base | null | undefined): Promise<SendPlan> {

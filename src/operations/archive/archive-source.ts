@@ -2,7 +2,6 @@
 import {
   hasReadyGuest,
   hasRunningGuest,
-  isLegacy,
   isRunning,
   memberIn,
   verdictOf,
@@ -93,12 +92,6 @@ export async function whileCurrent<T>(
       `resyncing ${node} before its disks are read`,
       place.host(primary.node).ask('sync', { node }, { timeoutMs }),
     );
-  if (isLegacy(primary) || isLegacy(source)) {
-    // The first answer may be for a checkpoint that was under way, and a reserved member takes none.
-    await sync();
-    await sync();
-    return whileReserved(place, source, read);
-  }
   return whileReserved(place, source, async () => {
     const relieved = async (): Promise<boolean> =>
       memberIn(verdictOf(await patientStatus(place, primary.node)), node).neededFor !== 'protection';

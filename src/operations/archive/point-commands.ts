@@ -7,15 +7,15 @@ import { z } from 'zod';
 
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
+import { Channel } from '../../hosts/channel.js';
 import { startOn, startSshAsUser } from '../../hosts/ssh.js';
-import type { Ssh } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { oneLine } from '../../lib/one-line.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
-import { endOfCommand } from './archive-remote.js';
+import { backupFailureOf } from './archive-remote.js';
 import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
 import { describePoints, reportSchema, usedBytes } from './point-list.js';
@@ -38,11 +38,12 @@ export interface RepositoryPlace {
 export function startAtRepository(
   { target, host }: RepositoryPlace,
   [verb, ...words]: readonly [string, ...string[]],
-): { readonly ssh: string; readonly child: Ssh } | null {
+  interrupt?: Interrupt,
+): Channel | null {
   const ssh = target.ssh ?? host;
   if (ssh === null) return null;
   const start = target.ssh === null ? startOn : startSshAsUser;
-  return { ssh, child: start(ssh, ['falcon', 'points', verb, target.directory, ...words]) };
+  return new Channel(ssh, start(ssh, ['falcon', 'points', verb, target.directory, ...words]), interrupt);
 }
 
 /** Runs `here`, or over ssh `falcon points` with `words`. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
@@ -54,13 +55,13 @@ export async function atRepository(
 ): Promise<PointReport[]> {
   const remote = startAtRepository(place, [...words, '--json']);
   if (remote === null) return here(place.target.directory);
-  const { ssh, child } = remote;
-  child.stdin.end();
-  createInterface(child.stderr).on('line', (line) => line.startsWith('falcon: ') || say(oneLine(line)));
-  const [out, failure] = await Promise.all([text(child.stdout), endOfCommand(ssh, child)]);
+  remote.input.end();
+  createInterface(remote.diagnostics).on('line', (line) => line.startsWith('falcon: ') || say(oneLine(line)));
+  const [out, failure] = await Promise.all([text(remote.output), backupFailureOf(remote)]);
   // A login shell may print something first.
   const [json] = /\[(\{"at":.*\})?\]$/m.exec(out) ?? [];
-  if (json === undefined) throw failure ?? new FalconError('BACKUP_FAILED', `${ssh} has listed no points`);
+  if (json === undefined)
+    throw failure ?? new FalconError('BACKUP_FAILED', `${remote.destination} has listed no points`);
   return z
     .array(reportSchema)
     .parse(JSON.parse(json))

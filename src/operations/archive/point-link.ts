@@ -19,12 +19,12 @@ import { formatManifest, parseManifest } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
-import type { Ssh } from '../../hosts/ssh.js';
+import type { Channel } from '../../hosts/channel.js';
 import { bounds } from '../../lib/bounds.js';
-import { ByteReader } from '../../lib/byte-reader.js';
+import { ChunkReader } from '../../lib/chunk-reader.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { endOfCommand } from './archive-remote.js';
+import { backupFailureOf } from './archive-remote.js';
 import { startAtRepository } from './point-commands.js';
 import type { RepositoryPlace } from './point-commands.js';
 import { pointChunkBytes, PointReader } from './point-reader.js';
@@ -37,7 +37,6 @@ import type { Context } from './verifier.js';
 
 /** A login shell may print something first. */
 const marker = 'falcon-point 1';
-const greetingMaxBytes = 64 * 1024;
 const lengthsBytes = 8;
 const empty = Buffer.alloc(0);
 
@@ -68,7 +67,7 @@ export async function openPoint(
   context: Context,
   interrupt?: Interrupt,
 ): Promise<PointReader> {
-  const remote = startAtRepository(place, ['send', ...choiceWords(choice)]);
+  const remote = startAtRepository(place, ['send', ...choiceWords(choice)], interrupt);
   if (remote !== null)
     return new PointReader(await RemotePoint.open(new Connection(remote, context, interrupt)));
   const own = interrupt ?? new Interrupt();
@@ -87,7 +86,7 @@ export async function servePoint(
   output: Writable,
 ): Promise<void> {
   const interrupt = new Interrupt();
-  const reader = new ByteReader(input);
+  const reader = new ChunkReader(input);
   const reply = (payload: Buffer): Promise<unknown> =>
     new Promise((resolve) => output.write(formatMessage({ reply: true }, payload), resolve));
   output.write(`\n${marker}\n`);
@@ -181,35 +180,30 @@ class RemotePoint implements PointSource {
 class Connection {
   /** The reply that needs no request. */
   readonly greeting: Promise<Buffer>;
-  private readonly child: Ssh;
+  private readonly channel: Channel;
   private readonly waiting: { resolve(payload: Buffer): void; reject(error: FalconError): void }[] = [];
   private failure: FalconError | null = null;
 
-  constructor({ ssh, child }: { ssh: string; child: Ssh }, context: Context, interrupt?: Interrupt) {
-    this.child = child;
-    child.stdin.on('error', () => undefined);
-    const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
-    const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
+  constructor(channel: Channel, context: Context, interrupt?: Interrupt) {
+    this.channel = channel;
     this.greeting = this.nextReply();
     this.receive(context)
       .then(async () => {
-        const failure = await ended;
+        const failure = await backupFailureOf(channel);
         interrupt?.check();
-        throw failure ?? new FalconError('BACKUP_FAILED', `${ssh} has not sent the point`);
+        throw failure ?? new FalconError('BACKUP_FAILED', `${channel.destination} has not sent the point`);
       })
       .catch((error: unknown) => this.fail(asFalconError(error)));
   }
 
   ask(request: Request, payload: Buffer = empty): Promise<Buffer> {
     if (this.failure !== null) return Promise.reject(this.failure);
-    this.child.stdin.write(formatMessage(request, payload));
+    this.channel.input.write(formatMessage(request, payload));
     return this.nextReply();
   }
 
   close(): void {
-    this.child.stdin.destroy();
-    this.child.stdout.destroy();
-    this.child.kill();
+    this.channel.abort();
   }
 
   private nextReply(): Promise<Buffer> {
@@ -218,13 +212,8 @@ class Connection {
 
   /** Returns when the server's output ends. */
   private async receive(context: Context): Promise<void> {
-    const reader = new ByteReader(this.child.stdout);
-    for (
-      let line: string | null = '';
-      line !== marker;
-      line = await unlessEnded(reader.line(greetingMaxBytes))
-    )
-      if (line === null) return;
+    const { reader } = this.channel;
+    if (!(await reader.skipPast(marker))) return;
     for (let message = await readMessage(reader); message !== null; message = await readMessage(reader)) {
       const { reply, ...notice } = serverSchema.parse(message.head);
       relayNotice(notice, context);
@@ -247,21 +236,14 @@ function formatMessage(head: object, payload: Buffer = empty): Buffer {
 }
 
 /** null: the stream has ended. Errors: BACKUP_FAILED. */
-async function readMessage(reader: ByteReader): Promise<{ head: unknown; payload: Buffer } | null> {
-  const lengths = await unlessEnded(reader.read(lengthsBytes));
+async function readMessage(reader: ChunkReader): Promise<{ head: unknown; payload: Buffer } | null> {
+  const lengths = await reader.take(lengthsBytes);
   if (lengths === null) return null;
   const [jsonBytes, payloadBytes] = [lengths.readUInt32LE(0), lengths.readUInt32LE(4)];
   if (jsonBytes + payloadBytes > bounds.backupHistoryMaxBytes)
     throw new FalconError('BACKUP_FAILED', 'a message about a point is too long');
-  const body = await unlessEnded(reader.read(jsonBytes + payloadBytes));
+  const body = await reader.take(jsonBytes + payloadBytes);
   return body && { head: JSON.parse(body.toString('utf8', 0, jsonBytes)), payload: body.subarray(jsonBytes) };
-}
-
-function unlessEnded<T>(reading: Promise<T>): Promise<T | null> {
-  return reading.catch((error: unknown) => {
-    if (asFalconError(error).code === 'CONSOLE_CLOSED') return null;
-    throw error;
-  });
 }
 
 function packJson(value: unknown): Promise<Buffer> {

@@ -3,7 +3,6 @@
  * then progress and the digests for deltas, and last the result. Its input is the backup stream, or nothing if the sender only checks.
  */
 import { once } from 'node:events';
-import { createInterface } from 'node:readline';
 import { PassThrough } from 'node:stream';
 import type { Readable, Writable } from 'node:stream';
 
@@ -17,7 +16,7 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
-import { endOfCommand } from './archive-remote.js';
+import { backupFailureOf } from './archive-remote.js';
 import { startAtRepository } from './point-commands.js';
 import { digestsAsJson, digestsSchema } from './digest-channel.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
@@ -63,18 +62,13 @@ export async function openTarget(
   { work, warn }: Context,
   interrupt?: Interrupt,
 ): Promise<OpenRepository> {
-  const remote = startAtRepository({ target, host }, ['receive', ...orderWords(order)]);
+  const remote = startAtRepository({ target, host }, ['receive', ...orderWords(order)], interrupt);
   if (remote === null) return openHere(target.directory, order, { work, warn });
-  const { ssh, child } = remote;
-  const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
-  const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
-  const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+  const { destination: ssh, reader } = remote;
   const digests = new PassThrough({ objectMode: true });
   const expect = async <Key extends 'opened' | 'received'>(key: Key): Promise<NonNullable<Message[Key]>> => {
-    for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
-      const message = parseMessage(line.value);
-      // A link that breaks may cut the last line.
-      if (message === null && (await lines.next()).done === true) break;
+    for (let line; (line = await reader.line(bounds.backupHistoryMaxBytes)) !== null;) {
+      const message = parseMessage(line);
       if (message === null) throw new FalconError('BACKUP_FAILED', `${ssh} has sent an invalid message`);
       const wanted = message[key];
       relayNotice(message, { work, warn });
@@ -82,26 +76,26 @@ export async function openTarget(
       if (wanted !== undefined) return wanted;
     }
     interrupt?.check();
-    throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
+    throw (
+      (await backupFailureOf(remote)) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`)
+    );
   };
   const receive = async (stream: AsyncIterable<Buffer>): Promise<Received> => {
     // The other side reports why it has stopped reading, and notices a stream that ends early.
-    forward(work.throttle(stream), child.stdin).catch(() => child.stdin.destroy());
+    forward(work.throttle(stream), remote.input).catch(() => remote.input.destroy());
     const { files, ...rest } = await expect('received');
     return { ...rest, files: files.map((file) => `${ssh}:${file}`) };
   };
   const close = (): void => {
     digests.end();
-    child.stdin.destroy();
-    child.stdout.destroy();
+    remote.disconnect();
   };
-  child.stdin.on('error', () => undefined);
   try {
     const { takesDeltas, ...opened } = await expect('opened');
     return { ...opened, digests: takesDeltas ? digests : null, receive, close };
   } catch (error) {
-    close();
-    child.kill();
+    digests.end();
+    remote.abort();
     throw error;
   }
 }

@@ -108,10 +108,9 @@ async function checkTarget(
       .ask('backup-target', { target, continue: continues }, { timeoutMs: bounds.hostFactsMs });
     const { repository } = await answer.catch((error: unknown) => {
       const { code, detail } = asFalconError(error);
-      if (code !== 'BACKUP_REFUSED' && code !== 'METHOD_UNKNOWN') throw error;
-      const why = code === 'METHOD_UNKNOWN' ? 'it runs an older release' : detail;
+      if (code !== 'BACKUP_REFUSED') throw error;
       const hint = detail.includes('EROFS') ? '; a replica may write only below /var/lib/falcon-shared' : '';
-      throw new FalconError('BACKUP_REFUSED', `${name} cannot write to ${target}: ${why}${hint}`, {
+      throw new FalconError('BACKUP_REFUSED', `${name} cannot write to ${target}: ${detail}${hint}`, {
         cause: error,
       });
     });

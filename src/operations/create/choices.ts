@@ -1,12 +1,9 @@
 /** Reserves what a command chooses for a new replica on its hosts, until the command ends (src/hosts/reservations.ts). */
 import type { Choice } from '../../hosts/reservations.js';
-import { sessionWith } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/sessions.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
-
-/** One session for each host, because a reservation excludes this command's other sessions too. */
-const sessions = new Map<string, ReturnType<typeof sessionWith>>();
 
 /** By hosts: a command that describes its VM twice must keep the port that it has rehearsed. */
 const chosenPorts = new Map<string, number>();
@@ -18,10 +15,8 @@ const portsTriedMax = 200;
 export async function reserveOn(hosts: readonly string[], choice: Choice): Promise<boolean> {
   // In one order, so that one of two commands wins on all hosts.
   for (const ssh of hosts.toSorted()) {
-    const session = sessions.get(ssh) ?? sessionWith(ssh);
-    sessions.set(ssh, session);
     try {
-      if (!(await session.request('reserve', choice, bounds.hostFactsMs))) return false;
+      if (!(await sessionWith(ssh).request('reserve', choice, bounds.hostFactsMs))) return false;
     } catch (error) {
       if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
       throw new FalconError('VERSION_MISMATCH', `upgrade Falcon on ${ssh}`, { cause: error });

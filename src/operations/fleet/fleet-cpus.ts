@@ -3,8 +3,8 @@ import { parseConfig } from '../../api/config/config.js';
 import type { FleetStatus, FleetVm } from '../../api/admin/fleet.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
-import { sessionWith } from '../../hosts/ssh.js';
-import type { SshSession } from '../../hosts/ssh.js';
+import type { HostSession } from '../../hosts/session.js';
+import { sessionWith } from '../../hosts/sessions.js';
 import { bounds } from '../../lib/bounds.js';
 import { cpuMismatch, dependsOnHost, isVcpu } from '../../lib/cpu.js';
 import type { CpuReport, CpuSpec, Vcpu } from '../../lib/cpu.js';
@@ -109,7 +109,6 @@ export async function reportUnfitVms(
         say(`${host.name} ${unfit ? 'cannot take' : 'was not checked for'} ${vm.name}: ${code}: ${detail}`);
       }
     }
-    session.close();
   }
 }
 
@@ -120,7 +119,7 @@ function memberToAsk({ members }: FleetVm): FleetVm['members'][number] | undefin
 
 async function requireCpuOfVm(
   host: CpuHost,
-  session: SshSession,
+  session: HostSession,
   member: { readonly cluster: string; readonly node: string },
 ): Promise<void> {
   const timeoutMs = bounds.adminSlowMs;

@@ -10,7 +10,8 @@ import { cpuHostAt } from '../../hosts/cpu-host.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { sessionWith } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/sessions.js';
+import { withLock } from '../../hosts/vm-lock.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import type { CpuSpec } from '../../lib/cpu.js';
@@ -181,7 +182,7 @@ async function makeVm(
   await createCluster(directory, { ...cluster, machines }, guest, output);
   let code: number | null = null;
   try {
-    return (code = await startCluster(directory, {}, output));
+    return (code = await withLock(directory, { needs: 'any' }, () => startCluster(directory, {}, output)));
   } finally {
     if (code !== exitCodes.ok)
       output.say(

@@ -66,7 +66,13 @@ export async function withImageOnHosts(
   } catch (error) {
     // A commit with an unknown outcome may still need it.
     if (!['LEADERSHIP_LOST', 'DAEMON_TIMEOUT', 'CHANGE_REFUSED'].includes(asFalconError(error).code))
-      await Promise.allSettled(nodes.map((node) => cluster.host(node).ask('release-medium', { image })));
+      for (const node of nodes)
+        await cluster
+          .host(node)
+          .ask('release-medium', { image })
+          .catch((second: unknown) =>
+            output.say(`warning: ${node} may keep the image: ${messageOf(second)}`),
+          );
     throw error;
   }
 }

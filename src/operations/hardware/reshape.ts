@@ -1,6 +1,5 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
 import { addedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
-import { writeConfig } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
@@ -16,6 +15,7 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { rehearseMachine, type MachineChange } from '../check/rehearsal.js';
 import { requirePassed, type Rehearsing } from '../check/verdict.js';
+import { updateHostConfig, updateOwnConfig } from '../config-update.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchElected, primaryOf } from '../replicas.js';
@@ -139,11 +139,9 @@ async function whileDown(
   await requireShape(cluster, shape, { ...options, nodes, restarts: false }, output);
   const changes = describeChanges(qemuVmOf(first.config), shape);
   if (options.check === true) return output.out(checkedText(changes, 'at the next boot'));
-  const own = withShape(onReplicas(cluster, cluster.config), shape);
+  const reshaped = (config: ClusterConfig): ClusterConfig => withShape(onReplicas(cluster, config), shape);
   // First, so that falcon reload can complete an interrupted run.
-  writeConfig(cluster.directory, own);
-  if (hasMachines(cluster))
-    for (const [index, { host }] of hosts.entries())
-      await host.configure(withShape(onReplicas(cluster, configs[index]!), shape));
+  await updateOwnConfig(cluster.directory, reshaped);
+  if (hasMachines(cluster)) for (const { host } of hosts) await updateHostConfig(host, reshaped);
   output.out(changes.length === 0 ? 'nothing has changed' : `at the next boot: ${changes.join(', ')}`);
 }

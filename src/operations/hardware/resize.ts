@@ -1,7 +1,6 @@
 /** Growing a disk of a running VM. */
 import type { AdminParams } from '../../api/admin/admin-requests.js';
-import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/admin/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { Progress } from '../../import/progress.js';
 import { isTpm } from '../../lib/disks.js';
@@ -43,11 +42,11 @@ export async function resizeDisk(
     );
   const rows = await fetchElected(place);
   refuseSilence(place, rows);
-  const primary = committer(rows);
+  const primary = primaryOf(rows);
+  if (primary === null)
+    throw new FalconError('DISK_FAILED', 'no primary is reachable to commit the new size');
   const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);
-  const silent = absent.filter(
-    (node) => primary === null || memberIn(verdictOf(primary), node).standing !== 'unreachable',
-  );
+  const silent = absent.filter((node) => memberIn(verdictOf(primary), node).standing !== 'unreachable');
   if (silent.length > 0)
     throw new FalconError(
       'DISK_FAILED',
@@ -69,20 +68,8 @@ export async function resizeDisk(
       throw new FalconError('DISK_FAILED', `a backup is reading the disks of ${node}; try again after it`);
     await ask(node, 'room');
   }
-  if (primary !== null) await ask(primary.node, 'commit');
+  await ask(primary.node, 'commit');
   // After a commit the others grow by themselves, and this waits until they have.
-  for (const { node } of nodes) if (node !== primary?.node) await ask(node, 'size');
+  for (const { node } of nodes) if (node !== primary.node) await ask(node, 'size');
   return { disk, grown: nodes.map(({ node }) => node), absent };
-}
-
-/**
- * The primary that commits the size; null: a member runs an older release, so each is notified. Errors:
- * DISK_FAILED.
- */
-function committer(rows: readonly StatusRow[]): ReplicaStatus | null {
-  if (answered(rows).some(isLegacy)) return null;
-  const primary = primaryOf(rows);
-  if (primary === null)
-    throw new FalconError('DISK_FAILED', 'no primary is reachable to commit the new size');
-  return primary.spoken >= verdictProtocol ? primary : null;
 }

@@ -3,7 +3,7 @@ import type { HostLink } from '../../adapters/host/link-speed.js';
 import { sampleLoad } from '../../adapters/libvirt/domain-load.js';
 import type { DomainLoad } from '../../adapters/libvirt/domain-load.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
-import { sessionWith } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/sessions.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { formatBytes, tenths } from '../../lib/units.js';
@@ -42,18 +42,11 @@ async function membersOf(spec: ClusterSpec): Promise<Member[]> {
   // The plan has printed what the survey finds.
   const { machines } = await findMachines(spec, { out: () => undefined, say: () => undefined });
   return Promise.all(
-    machines.map(async ({ ssh, vm, address, bridges }): Promise<Member> => {
-      try {
-        return {
-          ssh,
-          vm,
-          link: await sessionWith(ssh).request('link', { address, bridges }, bounds.hostFactsMs),
-        };
-      } catch (error) {
-        if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
-        return { ssh, vm, link: null };
-      }
-    }),
+    machines.map(async ({ ssh, vm, address, bridges }) => ({
+      ssh,
+      vm,
+      link: await sessionWith(ssh).request('link', { address, bridges }, bounds.hostFactsMs),
+    })),
   );
 }
 

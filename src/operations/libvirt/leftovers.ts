@@ -8,14 +8,13 @@ import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { leftoversIn, leftoversOf } from '../../hosts/leftovers.js';
 import type { Leftover, Leftovers } from '../../hosts/leftovers.js';
-import { SshSession } from '../../hosts/ssh.js';
+import { sessionWith } from '../../hosts/sessions.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { mebibyte } from '../../lib/disks.js';
-import { asFalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand, quoted } from '../../lib/shell.js';
 
-/** Asks a host. Errors: HOST_UNREACHABLE, METHOD_UNKNOWN. */
+/** Asks a host. Errors: HOST_UNREACHABLE. */
 export type AskHost = (ssh: string) => Promise<Leftovers>;
 
 /** `place`: the cluster as it was when `node` was its last member. `kept`: the paths that its removal has spared here. */
@@ -24,7 +23,7 @@ export async function describeLeftovers(
   node: NodeConfig,
   kept: readonly string[],
   ask: AskHost = (ssh) =>
-    new SshSession(ssh).request('leftovers', { cluster: place.config.cluster }, boundsOf(place).adminSlowMs),
+    sessionWith(ssh).request('leftovers', { cluster: place.config.cluster }, boundsOf(place).adminSlowMs),
 ): Promise<string[]> {
   const { cluster } = place.config;
   const former = formerNodes(place.config);
@@ -61,11 +60,8 @@ async function linesOfHost(cluster: string, answer: Promise<Leftovers>): Promise
       ...(replica === null ? [] : [`its replica and daemon. Remove them: ${destroy}`]),
       ...data.map(lineOf),
     ];
-  } catch (error) {
-    const aside = `rm -r ${join(hostedClusters, `.${cluster}.removed-*`)}`;
-    return asFalconError(error).code === 'METHOD_UNKNOWN'
-      ? [`a former replica. Remove it: ${aside}`]
-      : [`unreachable, so it may still have its replica and daemon. Remove them there: ${destroy}`];
+  } catch {
+    return [`unreachable, so it may still have its replica and daemon. Remove them there: ${destroy}`];
   }
 }
 

@@ -17,6 +17,7 @@ import type { DomainInfo } from '../../adapters/libvirt/virsh.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { hasMachines, openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { withLock } from '../../hosts/vm-lock.js';
 import { Progress } from '../../import/progress.js';
 import { Scratch } from '../../import/scratch.js';
 import { assert } from '../../lib/assert.js';
@@ -58,6 +59,8 @@ export interface ProtectParams extends Omit<ProtectChoices, 'cluster' | 'directo
   readonly cluster: Omit<ClusterSpec, 'name'>;
 }
 
+const lockTerms = { needs: 'any' } as const;
+
 interface Job {
   readonly domain: Domain;
   readonly info: DomainInfo;
@@ -84,7 +87,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
         standing === 'moved' ? `${info.name} is in Falcon already` : 'an earlier run was interrupted';
       refuseObstacles([{ what, remedy: 'run falcon protect without --check' }], output);
     }
-    if (standing === 'moved') return await finish(job);
+    if (standing === 'moved') return await withLock(directory, lockTerms, () => finish(job));
     if (standing === 'interrupted') {
       await withdraw(job);
       // Only a running domain is moved this way.
@@ -112,8 +115,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
     await confirmUnplugging(plan.redirections, params.unplugUsb);
     if (hasOnlyFormerMembers(directory))
       output.say(`the data of former members is now in ${renameAside(directory, `${directory}.removed`)}`);
-    await moveOrWithdraw(job, plan);
-    return await finish(job);
+    return await move(job, plan);
   } finally {
     interrupt.dispose();
     lock.release();
@@ -161,11 +163,25 @@ function standingOf(
   throw new FalconError('CLUSTER_EXISTS', `${directory}; pass another --dir`);
 }
 
-async function moveOrWithdraw(job: Job, plan: ProtectPlan): Promise<void> {
-  const wasRunning = (await job.domain.state()) === 'running';
-  let cluster: OpenCluster;
+/** The VM has a lock as soon as its cluster exists. */
+async function move(job: Job, plan: ProtectPlan): Promise<number> {
+  const attempt = { job, plan, wasRunning: (await job.domain.state()) === 'running' };
+  const cluster = await orWithdraw(attempt, () =>
+    (plan.reboots ? copyAfterShutdown : makeWaiting)(job, plan),
+  );
+  return withLock(job.directory, lockTerms, async () => {
+    if (!plan.reboots) await orWithdraw(attempt, () => copyLive(job, plan, cluster));
+    removeHandover(cluster, cluster.config.nodes[0]!);
+    return finish(job);
+  });
+}
+
+async function orWithdraw<Result>(
+  { job, plan, wasRunning }: { readonly job: Job; readonly plan: ProtectPlan; readonly wasRunning: boolean },
+  step: () => Promise<Result>,
+): Promise<Result> {
   try {
-    cluster = await (plan.reboots ? copyAfterShutdown(job, plan) : copyLive(job, plan));
+    return await step();
   } catch (error) {
     try {
       await withdraw(job);
@@ -177,12 +193,10 @@ async function moveOrWithdraw(job: Job, plan: ProtectPlan): Promise<void> {
     }
     throw error;
   }
-  removeHandover(cluster, cluster.config.nodes[0]!);
 }
 
-async function copyLive(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
+async function copyLive(job: Job, plan: ProtectPlan, cluster: OpenCluster): Promise<void> {
   const { domain, directory, interrupt, output } = job;
-  const cluster = await makeWaiting(job, plan);
   if ((await startCluster(directory, { noWait: true }, { ...output, out: output.say })) !== exitCodes.ok)
     throw new FalconError('MIGRATION_FAILED', 'not all replicas have started');
   const blocking = await blockingDefinition(job, plan);
@@ -196,7 +210,6 @@ async function copyLive(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
   // Otherwise the replica would boot, although the domain still has the guest.
   if (pid === null || (await statusOf(cluster, cluster.config.nodes[0]!.name)).guest.pid !== pid)
     throw new FalconError('MIGRATION_FAILED', "Falcon's QEMU has ended");
-  return cluster;
 }
 
 async function copyAfterShutdown(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
@@ -257,7 +270,9 @@ async function withdraw(job: Job): Promise<void> {
   if (cluster === null) return state === 'off' ? undefined : removeMirrors(domain);
   if (qemuVmOf(cluster.config).domain !== undefined && state !== 'off') await takeBack(domain);
   const quiet = { out: (): void => undefined, say: (): void => undefined };
-  await destroyVm(directory, { without: [], confirm: () => Promise.resolve() }, quiet);
+  await withLock(directory, lockTerms, () =>
+    destroyVm(directory, { without: [], confirm: () => undefined }, quiet),
+  );
 }
 
 /** Step 4. */

@@ -44,8 +44,9 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { ordered } from '../../hosts/stop-condition.js';
+import { confirmLock } from '../../hosts/vm-lock.js';
 import { Progress } from '../../import/progress.js';
-import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, syncDirectory } from '../../lib/forced-file.js';
@@ -57,7 +58,7 @@ import { libvirtTpmFile, swtpmFileOf } from '../../lib/tpm-state.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { retireHost } from '../lifecycle/retire.js';
 import { transferLeadership } from '../lifecycle/transfer-leader.js';
-import { shutDownGuest } from '../lifecycle/vm-power.js';
+import { shutDownGuest, type CutAfterMs } from '../lifecycle/shutdown.js';
 import { removeMember } from '../members/member-remove.js';
 import { openWhereItIs } from '../moved.js';
 import { nameOfVm } from '../known-vms.js';
@@ -84,6 +85,8 @@ import type { ReleaseChoices } from './release-plan.js';
 export interface UnprotectParams extends ReleaseChoices {
   readonly uri: string;
   readonly check: boolean;
+  /** With `reboot`. */
+  readonly cutAfterMs: CutAfterMs;
 }
 
 interface Job {
@@ -137,9 +140,10 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
     await requireSameShape(job.cluster, primary);
+    await confirmLock();
     approveRelease(job.cluster, release);
     writeHandover(job.cluster, node, release);
-    await moveOrContinue(job, params.reboot);
+    await moveOrContinue(job, params);
     await finish(job);
   } finally {
     lock.release();
@@ -208,11 +212,11 @@ async function openMonitor({ cluster, node }: Job): Promise<QmpClient | null> {
   );
 }
 
-async function moveOrContinue(job: Job, reboot: boolean): Promise<void> {
+async function moveOrContinue(job: Job, { reboot, cutAfterMs }: UnprotectParams): Promise<void> {
   const interrupt = new Interrupt();
   try {
     link(job.release);
-    await (reboot ? shutDownGuest(job.cluster, bounds.guestShutdownMs, job.output) : moveOut(job, interrupt));
+    await (reboot ? shutDown(job, cutAfterMs) : moveOut(job, interrupt));
   } catch (error) {
     // The domain cannot have run: nobody has resumed it.
     const continues = await continuesHere(job, ['running', 'paused', 'postmigrate']).catch(
@@ -227,6 +231,11 @@ async function moveOrContinue(job: Job, reboot: boolean): Promise<void> {
   } finally {
     interrupt.dispose();
   }
+}
+
+async function shutDown({ cluster, node, output }: Job, cutAfterMs: CutAfterMs): Promise<void> {
+  const { conditions } = await shutDownGuest(cluster, cutAfterMs, output);
+  await cluster.host(node.name).stop(conditions[node.name]!);
 }
 
 /** Step 3. */
@@ -311,11 +320,12 @@ function handOverTpm({ libvirt, cluster, node, release }: Job): void {
 async function finish(job: Job): Promise<void> {
   const { libvirt, cluster, node, release, output } = job;
   const domain = new Domain(libvirt, release.uuid);
+  await confirmLock();
   if (release.step === 'withdrawn' && (await settledState(job)) !== 'off') await domain.run('destroy');
   if (release.step !== 'released' && (await settledState(job)) === 'off') handOverTpm(job);
   writeHandover(cluster, node, { ...release, step: 'released' });
   if ((await settledState(job)) === 'paused') await domain.run('resume');
-  await cluster.host(node.name).stop();
+  await cluster.host(node.name).stop(ordered);
   link(release);
   makeBlanks(release);
   if (release.original !== undefined) replaceFile(release.original.path, release.original.xml);
@@ -328,7 +338,7 @@ async function finish(job: Job): Promise<void> {
   } finally {
     // A domain that does not start is mended with virsh edit, which a second run would undo.
     const quiet = { out: (): void => undefined, say: (): void => undefined };
-    const kept = await destroyVm(cluster.directory, { without: [], confirm: () => Promise.resolve() }, quiet);
+    const kept = await destroyVm(cluster.directory, { without: [], confirm: () => undefined }, quiet);
     removeApproval(cluster);
     for (const line of await describeLeftovers(cluster, node, kept)) output.out(line);
   }

@@ -5,7 +5,7 @@ import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/admin/st
 import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
-import type { Output } from '../output.js';
+import type { Confirm, Output } from '../output.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { awaitedLine } from '../observe/wait-reasons.js';
 
@@ -14,8 +14,7 @@ export interface BootParams {
   readonly node: string | null;
   /** The member whose guest or disks to continue from; null: the newest. */
   readonly from: string | null;
-  /** Called after the possible loss is reported, with the members to be discarded. Rejects to abort. */
-  readonly confirm: (members: readonly string[]) => Promise<void>;
+  readonly confirm: Confirm;
 }
 
 /** Errors: BOOT_REFUSED, USAGE, DAEMON_UNREACHABLE, those of `confirm`. */
@@ -40,11 +39,10 @@ export async function forceBoot(
   const behind = primary?.bootWait?.guest === 'behind' && !fromDisks;
   const given = awaited.filter(({ name }) => node === null || name === node);
   if (given.length === 0) throw new FalconError('BOOT_REFUSED', `the VM does not wait for ${node}`);
-  for (const line of lossLines(given, rows)) output.say(line);
-  if (behind) for (const line of guestLines(from, rows)) output.say(line);
-  else for (const line of diskLines(from, rows)) output.say(line);
   const names = given.map(({ name }) => name);
-  await confirm(names);
+  const lines = [...lossLines(given, rows), ...(behind ? guestLines(from, rows) : diskLines(from, rows))];
+  const sources = answered(rows).map((row) => [row.node, hasRunningGuest(row), row.disks?.content]);
+  confirm({ lines, wanted: names.join(' '), about: JSON.stringify([behind, sources]) });
   const { waitsFor } = await place.host(leader).ask('boot', { members: names, from });
   output.out(
     waitsFor.length === 0

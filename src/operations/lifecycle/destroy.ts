@@ -5,28 +5,28 @@ import { join } from 'node:path';
 import { refuseElsewhere } from '../../api/host/claim.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { stopCluster } from '../../api/host/lifecycle.js';
 import { isHere } from '../../hosts/launch.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { removeClusterFiles, userDisks } from '../../hosts/removal.js';
+import { ordered } from '../../hosts/stop-condition.js';
 import { hostedClusters } from '../../hosts/unit.js';
-import { bounds } from '../../lib/bounds.js';
+import { confirmLock, requireLockOn } from '../../hosts/vm-lock.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
-import { repositoryRoot } from '../../lib/root.js';
+import { falconCommand } from '../../lib/shell.js';
 import { forgetStaleVms, nameOfVm } from '../known-vms.js';
 import { openWhereItIs } from '../moved.js';
 import { serves } from '../observe/survival.js';
-import type { Output } from '../output.js';
+import type { Confirm, Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
 import { finishRemovals } from './retire.js';
-import { shutDownGuest } from './vm-power.js';
+import { shutDownGuest, stopInOrder } from './shutdown.js';
+import { stopHere } from './stop.js';
 
 export interface DestroyParams {
   /** Nodes whose hosts are lost for good, and are not asked. */
   readonly without: readonly string[];
-  /** Called with the cluster's name after the summary, before anything changes. Throws to abort. */
-  readonly confirm: (cluster: string) => Promise<void>;
+  readonly confirm: Confirm;
 }
 
 /** Returns the paths that it has spared. Errors: DESTROY_REFUSED, HOST_UNREACHABLE, CLUSTER_ELSEWHERE, STOP_FAILED, DESTROY_FAILED, those of `confirm`. */
@@ -44,22 +44,29 @@ export async function destroyVm(directory: string, params: DestroyParams, output
   const daemons = answered(rows).map(({ node }) => node);
   const running = daemons.length > 0;
   const hosts = present.length > 0 ? present.map(({ ssh }) => ssh).join(', ') : 'this machine';
-  output.say(
-    `This removes ${nameOfVm(place)} (${cluster} in ${place.directory}) with its disk images, from ${hosts}.`,
-  );
-  if (serves(rows)) output.say('The VM is running.');
-  else if (running)
-    output.say(`Falcon still runs on ${daemons.join(', ')}, but does not serve the VM there.`);
-  if (spared.length > 0) output.say(`Your own disks stay: ${spared.join(', ')}.`);
-  await params.confirm(cluster);
   const name = nameOfVm(place);
+  const summary = `This removes ${name} (${cluster} in ${place.directory}) with its disk images, from ${hosts}.`;
+  const state = serves(rows)
+    ? 'The VM is running.'
+    : `Falcon still runs on ${daemons.join(', ')}, but does not serve the VM there.`;
+  const stays = spared.length > 0 ? [`Your own disks stay: ${spared.join(', ')}.`] : [];
+  params.confirm({ lines: [summary, ...(running ? [state] : []), ...stays], wanted: cluster });
 
-  // Disks that stay should be left consistent.
-  if (running && spared.length > 0) await shutDownGuest(place, bounds.guestShutdownMs, output);
+  await requireLockOn(
+    place,
+    present.map(({ name }) => name),
+  );
+  // Disks that stay must be left consistent.
+  const plan =
+    spared.length > 0
+      ? await shutDownGuest(place, null, output).catch(adviseForce(place))
+      : { primary: null, conditions: Object.fromEntries(nodes.map(({ name }) => [name, ordered])) };
   await finishRemovals(place, output);
-  if (!hasMachines(place)) await stopCluster(repositoryRoot, place, output.say);
+  if (!hasMachines(place)) await stopHere(place, plan);
   const stopped = nodes.filter((node) => present.includes(node) || (hasMachines(place) && node.ssh === null));
-  await Promise.all(stopped.map(({ name }) => place.host(name).stop()));
+  const names = stopped.map(({ name }) => name);
+  for (const outcome of await stopInOrder(plan, names, (name, condition) => place.host(name).stop(condition)))
+    if (outcome.status === 'rejected') throw outcome.reason;
   const kept: string[] = [];
   // `directory` may be this host's own part.
   for (const node of present.toSorted((a, b) => Number(isHere(a)) - Number(isHere(b)))) {
@@ -68,6 +75,7 @@ export async function destroyVm(directory: string, params: DestroyParams, output
     kept.push(...paths);
     output.say(`removed from ${node.ssh}`);
   }
+  await confirmLock();
   const keptHere = existsSync(join(place.directory, 'falcon.json')) ? removeClusterFiles(place) : [];
   for (const path of keptHere) output.out(`kept: ${path}`);
   forgetStaleVms();
@@ -75,6 +83,18 @@ export async function destroyVm(directory: string, params: DestroyParams, output
     output.out(`${name} was skipped: its host still has ${join(hostedClusters, cluster)}`);
   output.out(`${name} is destroyed`);
   return [...kept, ...keptHere];
+}
+
+/** This command has no option that cuts the power. */
+function adviseForce({ directory }: OpenCluster): (error: unknown) => never {
+  return (error) => {
+    const { code } = asFalconError(error);
+    if (code !== 'SHUTDOWN_TIMEOUT' && code !== 'SHUTDOWN_REFUSED') throw error;
+    throw new FalconError(
+      code,
+      `nothing was removed; ${falconCommand('down', directory, '--force')} cuts its power`,
+    );
+  };
 }
 
 function ownDisks({ directory, config }: OpenCluster, { name, ssh }: NodeConfig): string[] {
@@ -93,8 +113,6 @@ async function hostsWithReplica(place: OpenCluster, nodes: readonly NodeConfig[]
     } catch (error) {
       const { code, detail } = asFalconError(error);
       if (code === 'NOT_INITIALISED') return [];
-      if (code === 'METHOD_UNKNOWN')
-        throw new FalconError('DESTROY_REFUSED', `Falcon on ${node.ssh} is too old for this; upgrade it`);
       if (code !== 'HOST_UNREACHABLE') throw error;
       const remedy = `nothing was removed; if that host is lost for good, pass --without ${node.name}`;
       throw new FalconError(code, `${detail}; ${remedy}`, { cause: error });

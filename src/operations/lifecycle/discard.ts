@@ -12,7 +12,7 @@ export async function discardGuest(
 ): Promise<void> {
   const host = cluster.host(node);
   if (force && (await host.fate()).orphan === true) {
-    await host.stop();
+    await host.stop({ when: 'orphan' });
     const up = falconCommand('up', cluster.directory, '--node', node);
     return output.out(`the guest of ${node} is discarded, and its replica is stopped. Run: ${up}`);
   }

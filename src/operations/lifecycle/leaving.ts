@@ -1,19 +1,22 @@
 /** The planned stop of one replica, while the others keep the VM running. */
 import { refuseElsewhere } from '../../api/host/claim.js';
 import { endOrphan } from '../../api/host/end-orphan.js';
+import { findDaemon } from '../../api/host/lifecycle.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import type { Verdict } from '../../guest/verdict.js';
+import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import type { StopCondition } from '../../hosts/stop-condition.js';
+import { hasLiveGuest, isFresh } from '../../hosts/stop-guard.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';
-import { answered, fetchAll, primaryOf } from '../replicas.js';
+import { answered, fetchAll, fetchElected, primaryOf } from '../replicas.js';
 import { whileReserved } from '../reservation.js';
 import { faultsText } from '../observe/survival.js';
 import { transferLeadership } from './transfer-leader.js';
@@ -32,33 +35,40 @@ type Obstacle = keyof typeof obstacles;
 export async function stopReplica(place: OpenCluster, node: NodeConfig, output: Output): Promise<boolean> {
   // Each host knows what it runs, and from where.
   if (!hasMachines(place)) refuseElsewhere(place);
-  const rows = answered(await fetchAll(place));
-  const status = rows.find((row) => row.node === node.name);
-  const primary = primaryOf(rows);
-  if (status === undefined) await refuseUnknown(place, node.name, primary);
-  else if (primary !== null || status.primary !== null) await letGo(place, status, output);
-  else if (status.guest.newest === true)
-    throw new FalconError(
-      'STOP_REFUSED',
-      `the guest of ${node.name} may be the newest state; falcon down stops all`,
-    );
-  const ran = await place.host(node.name).stop();
+  const ran = await place.host(node.name).stop(await untilSpare(place, node.name, output));
   output.out(ran ? `stopped ${node.name}` : `${node.name} was not running`);
   return ran;
 }
 
+/** As `letGo`, for a replica in any state. */
+export async function untilSpare(
+  place: OpenCluster,
+  node: string,
+  output: Output,
+  interrupt?: Interrupt,
+): Promise<StopCondition> {
+  const rows = answered(await fetchElected(place));
+  const status = rows.find((row) => row.node === node);
+  if (status !== undefined && (primaryOf(rows) !== null || status.primary !== null))
+    return letGo(place, status, output, interrupt);
+  return judgeCutOff(place, node);
+}
+
 /**
- * Moves leadership and protection to other members. The caller stops the replica at once, while its reservation lasts.
- * Errors: STOP_REFUSED, INTERRUPTED, those of a leadership transfer.
+ * Moves leadership and protection to other members. The caller stops the replica at once, while its reservation lasts, and
+ * under the condition that this returns. Errors: STOP_REFUSED, INTERRUPTED, those of a leadership transfer.
  */
 export async function letGo(
   place: OpenCluster,
   replica: ReplicaStatus,
   output: Output,
   interrupt?: Interrupt,
-): Promise<void> {
-  if (replica.role === 'primary' && !(await handOver(place, replica, output))) return;
-  await whileReserved(place, replica, () => untilUnneeded(place, replica.node, output, interrupt));
+): Promise<StopCondition> {
+  if (replica.role === 'primary' && !(await handOver(place, replica, output))) return { when: 'spare' };
+  const { standing } = await whileReserved(place, replica, () =>
+    untilUnneeded(place, replica.node, output, interrupt),
+  );
+  return standing === 'unreachable' ? judgeCutOff(place, replica.node) : { when: 'spare' };
 }
 
 /** Returns false if the VM is stopped and has no use for a handover. */
@@ -81,7 +91,7 @@ async function untilUnneeded(
   node: string,
   output: Output,
   interrupt?: Interrupt,
-): Promise<void> {
+): Promise<MemberVerdict<string>> {
   const began = monotonicMs();
   let nextReport = began + bounds.progressMs;
   for (;;) {
@@ -92,9 +102,10 @@ async function untilUnneeded(
     if (judge === undefined) throw new FalconError('STOP_REFUSED', `neither ${node} nor a primary answers`);
     const verdict = verdictOf(judge);
     const electing = judge.role !== 'primary' && rows.some((row) => row.node === judge.primary);
-    const unsettled = electing || judge.primary === null || judge.primary === node;
+    const unsettled =
+      electing || judge.primary === null || judge.primary === node || verdict.outage === 'failover';
     const obstacle = memberIn(verdict, node).neededFor ?? (unsettled ? 'handover' : null);
-    if (obstacle === null) return;
+    if (obstacle === null) return memberIn(verdict, node);
     const now = monotonicMs();
     if (now - began >= bounds[obstacles[obstacle].wait]) throw refusal(node, obstacle, verdict);
     if (now >= nextReport) {
@@ -114,26 +125,41 @@ function refusal(node: string, obstacle: Obstacle, { members }: Verdict<string>)
   );
 }
 
-/** One that does not answer may still be the one that serves. Errors: STOP_REFUSED, HOST_UNREACHABLE. */
-async function refuseUnknown(place: OpenCluster, node: string, primary: ReplicaStatus | null): Promise<void> {
+/**
+ * For a replica that does not answer, or is in contact with no primary. It may still have the VM's only guest.
+ * Errors: STOP_REFUSED, HOST_UNREACHABLE.
+ */
+async function judgeCutOff(place: OpenCluster, node: string): Promise<StopCondition> {
+  const { running, orphan = false, at } = await place.host(node).fate();
+  const condition = { when: 'spare', judgedAfter: at } as const;
+  if (!running && !orphan) return condition;
+  const rows = answered(await fetchAll(place));
+  const [primary, own] = [primaryOf(rows), rows.find((row) => row.node === node)];
   if (primary !== null) {
     const verdict = verdictOf(primary);
     const settled = verdict.outage !== 'waiting' && verdict.outage !== 'failover';
-    if (settled && memberIn(verdict, node).neededFor === null) return;
+    if (settled && memberIn(verdict, node).neededFor === null) return condition;
   }
-  const { running, orphan = false } = await place.host(node).fate();
-  if ((!running && !orphan) || place.config.nodes.length === 1) return;
-  const what = running ? 'runs and does not answer' : 'has a guest that waits for its daemon';
+  if (own !== undefined && !hasLiveGuest(own)) return condition;
+  const what =
+    own !== undefined
+      ? 'has a guest that may be the newest state'
+      : running
+        ? 'runs and does not answer'
+        : 'has a guest that waits for its daemon';
   throw new FalconError(
     'STOP_REFUSED',
-    `${node} ${what}, and the others are not known to serve without it; falcon down stops all`,
+    `${node} ${what}, and the others are not known to serve without it; falcon down --force stops all`,
   );
 }
 
 /** Ends the guest that a daemon on this machine has left, if the VM serves elsewhere. Errors: STOP_FAILED. */
 export async function endStaleGuest(place: OpenCluster, node: string): Promise<void> {
-  if ((await place.host(node).fate()).orphan !== true) return;
+  const { orphan, at } = await place.host(node).fate();
+  if (orphan !== true) return;
   const primary = primaryOf(await fetchAll(place, node));
-  if (primary !== null && verdictOf(primary).serving)
+  if (primary === null || !verdictOf(primary).serving) return;
+  // A daemon may have adopted it meanwhile.
+  if (isFresh(at) && findDaemon(place.directory, node) === null)
     await endOrphan(place, node, { cause: 'stale', view: primary.view });
 }

@@ -4,16 +4,10 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 
-import {
-  diskChangeProtocol,
-  hasReadyGuest,
-  isRunning,
-  memberIn,
-  verdictOf,
-} from '../../api/admin/protection.js';
+import { hasReadyGuest, isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { diskPlaces, loadConfig, nodeNamed, writeConfig } from '../../api/directory/cluster.js';
+import { diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { placementOfDisks, withDiskPlacement } from '../../api/directory/disk-placement.js';
 import type { DiskPlacement } from '../../api/directory/disk-placement.js';
@@ -27,10 +21,11 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { listed } from '../../lib/names.js';
 import { withCodes } from '../check/examine.js';
 import { requirePassed } from '../check/verdict.js';
+import { updateHostConfig, updateOwnConfig } from '../config-update.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
-import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
-import { letGo } from './leaving.js';
+import { fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
+import { untilSpare } from './leaving.js';
 import { untilOthersAreWhole } from './restart.js';
 import { reloadPeers } from './secret.js';
 import { waitForReplica } from './waiting.js';
@@ -101,8 +96,6 @@ function inOrder(nodes: readonly string[], primary: ReplicaStatus): string[] {
 async function requireMovable(cluster: OpenCluster): Promise<ReplicaStatus> {
   const refusal = (why: string): FalconError => new FalconError('CHANGE_REFUSED', why);
   const rows = await fetchElected(cluster);
-  const older = answered(rows).find(({ formats }) => formats.protocol.newest < diskChangeProtocol);
-  if (older !== undefined) throw refusal(`upgrade and restart ${older.node} before you move disks`);
   const primary = primaryOf(rows);
   if (primary === null || !isRunning(verdictOf(primary)))
     throw refusal('disks move only while the VM runs; falcon health shows why it does not');
@@ -186,7 +179,7 @@ async function moveOne(
     await stopForMove(openCluster(directory), node, interrupt, output);
     await restartOnNewDisks(directory, move, output);
     output.out(
-      `${node} keeps its former disks until you delete them: ${disks.map(({ from }) => from).join(', ')}`,
+      `${node} keeps its former disks, until the new ones are in sync: ${disks.map(({ from }) => from).join(', ')}`,
     );
   }
   const cluster = await publish(directory, node, to);
@@ -201,6 +194,11 @@ async function moveOne(
   output.out(
     `${node} is in sync on its ${disks.length > 0 ? 'new disks' : 'disks, which were there already'}`,
   );
+  const config = await cluster.host(node).config();
+  const used = diskPlaces(onReplicas(cluster, config), nodeNamed(config, node)).map(({ path }) => path);
+  const unused = disks.map(({ from }) => from).filter((path) => !used.includes(path));
+  if (unused.length > 0)
+    output.out(`${node} no longer needs its former disks, so you may delete them: ${unused.join(', ')}`);
 }
 
 /** Errors: CHANGE_REFUSED, STOP_REFUSED, INTERRUPTED; the replica keeps running then. */
@@ -213,54 +211,55 @@ async function stopForMove(
   const primary = await requireMovable(cluster);
   if (hasReadyGuest(memberIn(verdictOf(primary), node)))
     await untilOthersAreWhole(cluster, node, interrupt, output);
-  const replica = answered(await fetchAll(cluster)).find((row) => row.node === node);
-  if (replica !== undefined) await letGo(cluster, replica, output, interrupt);
-  // One that does not answer may have become primary meanwhile.
-  else if ((await requireMovable(cluster)).node === node)
-    throw new FalconError('STOP_REFUSED', `${node} has become primary; run the command again`);
-  await cluster.host(node).stop();
+  await cluster.host(node).stop(await untilSpare(cluster, node, output, interrupt));
 }
 
-/** If any step fails, the replica starts with its former disks. */
-async function restartOnNewDisks(
-  directory: string,
-  { node, from, to }: HostMove,
-  output: Output,
-): Promise<void> {
+/** If a step fails, the replica starts again, with its former disks unless the new ones have received data. */
+async function restartOnNewDisks(directory: string, move: HostMove, output: Output): Promise<void> {
+  const { node, to } = move;
   const cluster = openCluster(directory);
   try {
     // If the primary has failed since the stop, these disks may be the last ones.
+    const { at } = await cluster.host(node).fate();
     await requireMovable(cluster);
-    await cluster.host(node).switchDisks(to);
-    await keepPlacement(directory, node, to).host(node).start();
+    await cluster.host(node).switchDisks(to, at);
+    await (await keepPlacement(directory, node, to)).host(node).start();
   } catch (error) {
-    await startAsBefore(cluster, node, from).then(
-      () => output.say(`${node} runs with its former disks again`),
-      (again: unknown) => output.say(`warning: ${node} is not running: ${formatError(again)}`),
+    await rollBack(cluster, move, output).catch((again: unknown) =>
+      output.say(`warning: ${node} was left as it is: ${formatError(again)}`),
     );
     throw error;
   }
 }
 
-async function startAsBefore(cluster: OpenCluster, node: string, from: DiskPlacement): Promise<void> {
+/** A start that was reported as failed may have succeeded since, so this looks before each step. */
+async function rollBack(cluster: OpenCluster, { node, from }: HostMove, output: Output): Promise<void> {
   const host = cluster.host(node);
-  await host.stop();
-  await host.configure(withDiskPlacement(await host.config(), node, from));
-  await keepPlacement(cluster.directory, node, from).host(node).start();
+  const isSwitched = !isDeepStrictEqual(placementOfDisks(nodeNamed(await host.config(), node)), from);
+  if (isSwitched) {
+    if ((await host.fate()).running) await host.stop(await untilSpare(cluster, node, output));
+    const { content } = await host.disks();
+    if (content === 'empty' || content === 'partial') {
+      await host.stop({ when: 'off' });
+      await updateHostConfig(host, (config) => withDiskPlacement(config, node, from));
+    }
+  }
+  const now = placementOfDisks(nodeNamed(await host.config(), node));
+  await (await keepPlacement(cluster.directory, node, now)).host(node).start();
+  output.say(`${node} runs with its ${isDeepStrictEqual(now, from) ? 'former disks again' : 'new disks'}`);
 }
 
 /** Updates the command's own directory, and returns the cluster as it is then. */
-function keepPlacement(directory: string, node: string, placement: DiskPlacement): OpenCluster {
-  writeConfig(directory, withDiskPlacement(loadConfig(directory), node, placement));
-  return openCluster(directory);
+function keepPlacement(directory: string, node: string, placement: DiskPlacement): Promise<OpenCluster> {
+  return updateOwnConfig(directory, (config) => withDiskPlacement(config, node, placement));
 }
 
 /** Updates the other hosts and their daemons, so that a later `falcon reload` finds no difference. */
 async function publish(directory: string, node: string, placement: DiskPlacement): Promise<OpenCluster> {
-  const cluster = keepPlacement(directory, node, placement);
+  const cluster = await keepPlacement(directory, node, placement);
   if (hasMachines(cluster))
-    for (const host of cluster.config.nodes.map(({ name }) => cluster.host(name)))
-      await host.configure(withDiskPlacement(await host.config(), node, placement));
+    for (const { name } of cluster.config.nodes)
+      await updateHostConfig(cluster.host(name), (config) => withDiskPlacement(config, node, placement));
   await reloadPeers(cluster);
   return cluster;
 }

@@ -2,6 +2,7 @@
 import { verdictOf } from '../../api/admin/protection.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { releaseLock, withLock } from '../../hosts/vm-lock.js';
 import { Progress } from '../../import/progress.js';
 import { exitCodes } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
@@ -18,7 +19,8 @@ export async function waitForProtection(
   interrupt: Interrupt,
   output: Output,
 ): Promise<number> {
-  await startMissing(cluster, output);
+  await withLock(cluster.directory, { needs: 'any' }, () => startMissing(cluster, output));
+  await releaseLock();
   const progress = new Progress(output, interrupt);
   const { primaryWaitMs, pollMs } = boundsOf(cluster);
   for (let busyAt = monotonicMs(); ; await interrupt.pause(pollMs)) {

@@ -1,5 +1,5 @@
 /** Applying an edited falcon.json, and a new secret, to all hosts. */
-import { lastGoodConfig, loadConfig, nodeNamed, writeConfig } from '../../api/directory/cluster.js';
+import { lastGoodConfig, loadConfig, nodeNamed } from '../../api/directory/cluster.js';
 import { configWarnings } from '../../api/directory/config-warnings.js';
 import { newSecret, writeSecret } from '../../api/directory/secret.js';
 import { changesOf } from '../../api/config/config-changes.js';
@@ -10,12 +10,15 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { runHostScript, usesNamespaces } from '../../api/host/lifecycle.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { ordered } from '../../hosts/stop-condition.js';
+import { confirmLock } from '../../hosts/vm-lock.js';
 import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { isSamePath, pathsBetween } from '../../paths/pairs.js';
 import { rehearseChange } from '../check/rehearsal.js';
 import { requirePassed } from '../check/verdict.js';
+import { updateOwnConfig } from '../config-update.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -51,9 +54,9 @@ export async function reloadConfig(
       const { running } = await host.fate();
       const stored = await host.config();
       const kept = changesOf(stored, wanted);
-      if (!running) return { name, running, config: stored, changes: kept };
+      if (!running) return { name, running, stored, config: stored, changes: kept };
       const config = parseConfig(await host.ask('config'));
-      return { name, running, config, changes: changesFrom(changesOf(config, wanted), kept) };
+      return { name, running, stored, config, changes: changesFrom(changesOf(config, wanted), kept) };
     }),
   );
   const earlier = [lastUsed ?? wanted, ...replicas.map(({ config }) => config)];
@@ -65,7 +68,7 @@ export async function reloadConfig(
     output.say(`warning: the hosts have replaced the secret in ${directory}; copy the new one from a host`);
   const rotates = renews || (!secrets.isRetired && (secrets.differs || secrets.outdated.length > 0));
   if (rotates) {
-    requireRotatable(cluster, secrets);
+    requireRotatable(cluster);
     changes.push({ path: 'secret', reach: 'restart', remark: 'the replicas have another one' });
   }
   const rehearse = async (before: ClusterConfig, restarted: readonly string[]): Promise<void> => {
@@ -105,7 +108,7 @@ export async function reloadConfig(
   if (check)
     return output.out(`it would change ${paths}${due.length > 0 ? `, and restart ${listed(due)}` : ''}`);
   if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
-  await tellHosts(cluster, wanted);
+  await configureHosts(cluster, replicas, wanted);
   if (reroutes && anyRuns && usesNamespaces(wanted))
     await runHostScript(repositoryRoot, 'addresses', cluster.directory);
   const isFollowed = changes.some(({ path }) => followedPath.test(path));
@@ -139,6 +142,7 @@ async function renewSecret(cluster: OpenCluster): Promise<void> {
   const secret = newSecret();
   for (const { name } of cluster.config.nodes) await cluster.host(name).changeSecret('accept', secret);
   await reloadPeers(cluster);
+  await confirmLock();
   writeSecret(cluster.directory, secret);
 }
 
@@ -172,7 +176,7 @@ async function requirePaths(cluster: OpenCluster): Promise<void> {
 
 async function restartAtOnce(cluster: OpenCluster, nodes: readonly string[], output: Output): Promise<void> {
   for (const node of nodes) {
-    await cluster.host(node).restart();
+    await cluster.host(node).restart(ordered);
     output.out(`restarted ${node}`);
   }
 }
@@ -180,6 +184,8 @@ async function restartAtOnce(cluster: OpenCluster, nodes: readonly string[], out
 interface Replica {
   readonly name: string;
   readonly running: boolean;
+  /** What its host has. */
+  readonly stored: ClusterConfig;
   /** What it runs with, or would start with. */
   readonly config: ClusterConfig;
   readonly changes: readonly Change[];
@@ -218,9 +224,18 @@ async function changeSafety(
     .ask('change-safety', { ...timing, durability }, { timeoutMs: 2 * boundsOf(cluster).adminTransferMs });
 }
 
-/** Replicas on this machine read DIR itself. */
-async function tellHosts(cluster: OpenCluster, config: ClusterConfig): Promise<void> {
+/** Replicas on this machine read DIR itself. Errors: CHANGE_REFUSED if a daemon has stored a change since the comparison. */
+async function configureHosts(
+  cluster: OpenCluster,
+  replicas: readonly Replica[],
+  wanted: ClusterConfig,
+): Promise<void> {
   if (!hasMachines(cluster)) return;
-  for (const { name } of cluster.config.nodes) await cluster.host(name).configure(config);
-  writeConfig(cluster.directory, config);
+  for (const { name, stored } of replicas) {
+    const now = await cluster.host(name).config();
+    // This command has changed the safety settings itself.
+    const isExpected = changesOf(stored, now).every(({ reach }) => reach === 'log');
+    await cluster.host(name).configure(wanted, isExpected ? now : stored);
+  }
+  await updateOwnConfig(cluster.directory, () => wanted);
 }

@@ -6,6 +6,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { ordered } from '../../hosts/stop-condition.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
@@ -115,12 +116,13 @@ async function restartOne(
     return replica;
   };
   // A guest that cannot be adopted serves nobody, and outlives the restart, which may be what it waits for.
+  let condition = ordered;
   if ((await statusNow()).guest.waitsFor === undefined) {
     await untilOthersAreWhole(cluster, node, interrupt, output);
     // Another one may lead by now, and others may be gone.
-    await letGo(cluster, await statusNow(), output, interrupt);
+    condition = await letGo(cluster, await statusNow(), output, interrupt);
   }
-  await cluster.host(node).restart();
+  await cluster.host(node).restart(condition);
   const { text, code } = await waitForReplica(cluster, nodeNamed(cluster.config, node), interrupt, output);
   if (code !== exitCodes.ok) throw new FalconError('START_FAILED', text);
   output.out(text);

@@ -7,7 +7,8 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { nodePaths } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { runHostScript, stopDaemons } from '../../api/host/lifecycle.js';
-import { sessionWith } from '../../hosts/ssh.js';
+import { sessionOf } from '../../hosts/sessions.js';
+import { confirmLock } from '../../hosts/vm-lock.js';
 import { messageOf } from '../../lib/errors.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { repositoryRoot } from '../../lib/root.js';
@@ -29,11 +30,12 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
   try {
     if (node.ssh !== null) {
       const params = { cluster: config.cluster, config };
-      const aside = await sessionWith(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
+      const aside = await sessionOf(place, node).request('leave', params, boundsOf(place).hostStopMs);
       if (aside !== null)
         output.out(`${node.name} is stopped; its data is kept in ${aside}${andStorage} on ${node.ssh}`);
       return;
     }
+    await confirmLock();
     await stopDaemons(
       { directory, config: { ...config, nodes: [...config.nodes, node] } },
       [node],

@@ -1,7 +1,7 @@
 /** Brings the secret of a cluster directory to all hosts. The steps are in src/api/directory/secret.ts. */
 import { readSecret, secretDigest, secretSteps } from '../../api/directory/secret.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { asFalconError, FalconError } from '../../lib/errors.js';
+import { FalconError } from '../../lib/errors.js';
 
 export interface SecretSurvey {
   /** The hosts have replaced the directory's secret with a newer one. */
@@ -10,46 +10,26 @@ export interface SecretSurvey {
   readonly differs: boolean;
   /** Daemons that were started with another. Whoever had that has learned the keys of their fabric. */
   readonly outdated: readonly string[];
-  /** They cannot change it. */
-  readonly older: readonly string[];
 }
 
 /** `running`: the nodes whose daemons run. Errors: HOST_UNREACHABLE, SECRET_WRONG, SECRET_MODE. */
 export async function surveySecrets(cluster: OpenCluster, running: readonly string[]): Promise<SecretSurvey> {
   const wanted = secretDigest(readSecret(cluster.directory));
-  const older = new Set<string>();
-  const unlessOlder = <Result>(name: string, asked: Promise<Result>): Promise<Result | null> =>
-    asked.catch((error: unknown) => {
-      if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
-      older.add(name);
-      return null;
-    });
-  const names = cluster.config.nodes.map(({ name }) => name);
-  const states = await Promise.all(names.map((name) => unlessOlder(name, cluster.host(name).secrets())));
-  const started = await Promise.all(
-    running.map((name) => unlessOlder(name, cluster.host(name).ask('secret'))),
-  );
+  const states = await Promise.all(cluster.config.nodes.map(({ name }) => cluster.host(name).secrets()));
+  const started = await Promise.all(running.map((name) => cluster.host(name).ask('secret')));
   return {
-    isRetired: states.some((state) => state?.retired.includes(wanted)),
-    differs: states.some(
-      (state) => state !== null && (state.current !== wanted || state.accepted.length > 0),
-    ),
-    outdated: running.filter((_name, i) => (started[i]?.digest ?? wanted) !== wanted),
-    older: [...older],
+    isRetired: states.some((state) => state.retired.includes(wanted)),
+    differs: states.some((state) => state.current !== wanted || state.accepted.length > 0),
+    outdated: running.filter((_name, i) => started[i]!.digest !== wanted),
   };
 }
 
 /** Errors: CHANGE_REFUSED. */
-export function requireRotatable({ config }: OpenCluster, { older }: SecretSurvey): void {
+export function requireRotatable({ config }: OpenCluster): void {
   if (config.fleet)
     throw new FalconError(
       'CHANGE_REFUSED',
       "the BMC passwords of a fleet's manager are sealed with its secret",
-    );
-  if (older.length > 0)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      `upgrade and restart ${older.join(', ')} before you change the secret`,
     );
 }
 
@@ -70,11 +50,8 @@ export async function reloadPeers({ config, host }: OpenCluster): Promise<void> 
 
 /** A new member gets the directory's secret. `member`: one that runs. Errors: SECRET_WRONG. */
 export async function requireCurrentSecret(cluster: OpenCluster, member: string): Promise<void> {
-  const state = await cluster
-    .host(member)
-    .secrets()
-    .catch(() => null);
-  if (state !== null && state.current !== secretDigest(readSecret(cluster.directory)))
+  const { current } = await cluster.host(member).secrets();
+  if (current !== secretDigest(readSecret(cluster.directory)))
     throw new FalconError(
       'SECRET_WRONG',
       `${member} has another one than ${cluster.directory}; copy it from there`,

@@ -1,14 +1,17 @@
 /** Starting all replicas of a cluster, or one. */
 
 import { describeIgnored } from '../../api/config/ignored-settings.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { keepLastGood, loadCluster, nodeNamed } from '../../api/directory/cluster.js';
 import { changesOf } from '../../api/config/config-changes.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { findDaemon, refuseSecondStart } from '../../api/host/lifecycle.js';
 import { keepAddressesUnfiltered } from '../../api/directory/old-config.js';
-import { launch, takeBack, undoStart } from '../../hosts/launch.js';
+import type { HostResult } from '../../hosts/host-requests.js';
 import { hasMachines, withHosts } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { localSession } from '../../hosts/sessions.js';
+import { releaseLock, withLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -18,8 +21,10 @@ import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from '../replicas.js';
 import { pinSlots } from '../hardware/shape-sync.js';
+import { refuseReplaced } from './replaced.js';
+import { stopReplicas } from './stop.js';
 import { refuseTwin } from './twins.js';
-import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
+import { isPoweredOff, powerOn } from './vm-power.js';
 import { StillStartingError, waitForReplica, waitForService } from './waiting.js';
 
 export interface StartParams {
@@ -44,6 +49,7 @@ export async function startCluster(
   keepLastGood(place);
   for (const text of describeIgnored(place.config)) output.say(`warning: ${text}`);
   const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
+  if (name === null && !allowTwin) await refuseReplaced(place);
   await refuseTwin(place, allowTwin, output);
   if (hasMachines(place)) {
     if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
@@ -59,8 +65,8 @@ export async function startCluster(
     );
   const interrupt = new Interrupt();
   try {
-    const adopts = (await launch(place.directory, name, interrupt, output)).some((one) => one.adopts);
-    return await serve(started, { noWait, foreground, adopts }, interrupt, output);
+    const daemons = await launchHere(started, interrupt, output);
+    return await serve(started, { noWait, foreground, daemons }, interrupt, output);
   } finally {
     interrupt.dispose();
   }
@@ -70,6 +76,28 @@ export async function startCluster(
 interface Started {
   readonly place: OpenCluster;
   readonly node: NodeConfig | null;
+}
+
+type Daemons = HostResult<'launch'>;
+
+/** Errors: HOST_WRONG, ALREADY_RUNNING, START_FAILED, INTERRUPTED. */
+async function launchHere({ place, node }: Started, interrupt: Interrupt, output: Output): Promise<Daemons> {
+  const session = localSession(place.directory);
+  const watch = setInterval(() => {
+    if (interrupt.signal === null) return;
+    clearInterval(watch);
+    // The launch reports the outcome.
+    session.request('abort-launch', { signal: interrupt.signal }, bounds.adminSlowMs).catch(() => undefined);
+  }, bounds.pollMs);
+  try {
+    // In a source tree, the first start builds QEMU.
+    const params = { cluster: place.config.cluster, node: node?.name ?? null };
+    const daemons = await session.request('launch', params, bounds.adminDisksMs);
+    for (const { node, pid } of daemons) output.out(`${node}: process ${pid}`);
+    return daemons;
+  } finally {
+    clearInterval(watch);
+  }
 }
 
 /**
@@ -116,24 +144,37 @@ function nodesOf({ place, node }: Started): readonly NodeConfig[] {
 
 async function serve(
   started: Started,
-  { noWait, foreground, adopts }: Readonly<Record<'noWait' | 'foreground' | 'adopts', boolean>>,
+  {
+    noWait,
+    foreground,
+    daemons,
+  }: { readonly noWait: boolean; readonly foreground: boolean; readonly daemons: Daemons },
   interrupt: Interrupt,
   output: Output,
 ): Promise<number> {
+  const { place, node } = started;
+  const stop = (): Promise<void> =>
+    withLock(place.directory, { needs: 'any' }, () =>
+      stopReplicas(place.directory, { node: node?.name ?? null, cutAfterMs: null }, output),
+    );
+  const warn = (error: unknown): void =>
+    output.say(`warning: the replicas keep running: ${formatError(error)}`);
   try {
     const code = await tellService(started, noWait, interrupt, output);
     if (!foreground) return code;
+    await releaseLock();
     await stay(started, interrupt, output);
   } catch (error) {
-    // In the foreground, the replicas always end with the command.
     if (error instanceof StillStartingError && !foreground) throw error;
-    if (foreground && !adopts) await takeBack(started.place, nodesOf(started), output.say);
-    else await undoStart(started.place, nodesOf(started), { adopts, error }, output.say);
-    throw error instanceof StillStartingError ? error.whenStopped : error;
+    const params = { cluster: place.config.cluster, daemons, adopts: daemons.some(({ adopts }) => adopts) };
+    await localSession(place.directory)
+      .request('undo-start', params, boundsOf(place).hostStopMs + boundsOf(place).hostScriptMs)
+      .catch(warn);
+    const isLeft = daemons.some(({ node: name, pid }) => findDaemon(place.directory, name) === pid);
+    if (foreground && isLeft) await stop().catch(warn);
+    throw error instanceof StillStartingError ? new FalconError('START_FAILED', error.reason) : error;
   }
-  if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);
-  await takeBack(started.place, nodesOf(started), output.say);
-  output.out('stopped');
+  await stop();
   return exitCodes.ok;
 }
 
@@ -154,6 +195,7 @@ async function tellService(
     output.out(`${node?.name ?? nameOfVm(place)} is starting`);
     return exitCodes.ok;
   }
+  await releaseLock();
   const waited =
     node === null
       ? await waitForService(place, interrupt, output)

@@ -3,29 +3,27 @@ import { refuseElsewhere } from '../../api/host/claim.js';
 import { isHeard } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
-import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
 import { hasMachines, openDespiteTypo } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { localSession } from '../../hosts/sessions.js';
 import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
-import { repositoryRoot } from '../../lib/root.js';
 import { stopReplica } from './leaving.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, unreachedReason } from '../replicas.js';
 import { finishRemovals } from './retire.js';
-import { shutDownGuest } from './vm-power.js';
+import { shutDownGuest, stopInOrder, type CutAfterMs, type StopPlan } from './shutdown.js';
 
 export interface StopParams {
   /** Stop this replica alone; the VM keeps running. */
   readonly node: string | null;
-  /** How long the guest may take to shut down before its power is cut. */
-  readonly graceMs: number;
+  readonly cutAfterMs: CutAfterMs;
 }
 
-/** Errors: STOP_REFUSED, CLUSTER_ELSEWHERE, HOST_UNREACHABLE. */
+/** Errors: STOP_REFUSED, CLUSTER_ELSEWHERE, HOST_UNREACHABLE, those of shutDownGuest. */
 export async function stopReplicas(
   directory: string,
-  { node: only, graceMs }: StopParams,
+  { node: only, cutAfterMs }: StopParams,
   output: Output,
 ): Promise<void> {
   const place = await openWhereItIs(directory, output, openDespiteTypo);
@@ -35,14 +33,18 @@ export async function stopReplicas(
   }
   if (hasMachines(place)) await requireRunningHosts(place);
   else refuseElsewhere(place);
-  await shutDownGuest(place, graceMs, output);
+  const plan = await shutDownGuest(place, cutAfterMs, output);
   await finishRemovals(place, output);
-  if (hasMachines(place)) return stopMachines(place, output);
-  const running = place.config.nodes.filter(({ name }) => findDaemon(place.directory, name) !== null);
-  await stopCluster(repositoryRoot, place, output.say);
-  output.out(
-    running.length === 0 ? 'nothing was running' : `stopped ${running.map(({ name }) => name).join(', ')}`,
-  );
+  if (hasMachines(place)) return stopMachines(place, plan, output);
+  const running = await stopHere(place, plan);
+  output.out(running.length === 0 ? 'nothing was running' : `stopped ${running.join(', ')}`);
+}
+
+/** Stops a cluster that is on this machine alone. Returns the replicas that were running. Errors: STOP_REFUSED, STOP_FAILED. */
+export function stopHere(place: OpenCluster, { conditions }: StopPlan): Promise<readonly string[]> {
+  const { hostStopMs, hostScriptMs, coreAtBootMs } = boundsOf(place);
+  const params = { cluster: place.config.cluster, conditions };
+  return localSession(place.directory).request('stop-all', params, hostStopMs + hostScriptMs + coreAtBootMs);
 }
 
 /**
@@ -62,9 +64,9 @@ export async function requireRunningHosts(place: OpenCluster): Promise<void> {
 }
 
 /** Those that can be reached. Errors: the first of those that cannot, or that were not stopped. */
-async function stopMachines({ config, host }: OpenCluster, output: Output): Promise<void> {
+async function stopMachines({ config, host }: OpenCluster, plan: StopPlan, output: Output): Promise<void> {
   const names = config.nodes.map(({ name }) => name);
-  const outcomes = await Promise.allSettled(names.map((name) => host(name).stop()));
+  const outcomes = await stopInOrder(plan, names, (name, condition) => host(name).stop(condition));
   const of = (wanted: boolean): string => names.filter((_name, i) => isValue(outcomes[i], wanted)).join(', ');
   if (of(true) !== '') output.out(`stopped ${of(true)}`);
   if (of(false) !== '') output.out(`not running: ${of(false)}`);

@@ -32,15 +32,14 @@ export interface Waited {
 
 /** The wait has ended, but the guest may be checking its disks, which can take any time. */
 export class StillStartingError extends FalconError {
-  /** The same failure, for a caller that stops the guest nevertheless. */
-  readonly whenStopped: FalconError;
+  readonly reason: string;
 
-  constructor(detail: string) {
+  constructor(reason: string) {
     super(
       'START_FAILED',
-      `${detail}; the guest keeps running: falcon console shows it, and falcon down stops it`,
+      `${reason}; the guest keeps running: falcon console shows it, and falcon down stops it`,
     );
-    this.whenStopped = new FalconError('START_FAILED', detail);
+    this.reason = reason;
   }
 }
 

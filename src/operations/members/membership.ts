@@ -51,8 +51,6 @@ export async function changeMembers(
       return await new Progress(output).during('waiting for a majority to commit the change', request);
     } catch (error) {
       const { code } = asFalconError(error);
-      if (code === 'METHOD_UNKNOWN')
-        throw new FalconError('CHANGE_REFUSED', `${node} runs an older release; upgrade all members first`);
       if ((code !== 'LEADERSHIP_LOST' && code !== 'NOT_PRIMARY') || asked === primariesMax) throw error;
       output.say(`${node} is no longer the primary; asking its successor`);
     }

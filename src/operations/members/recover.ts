@@ -8,21 +8,21 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { majorityOf } from '../../guest/protection.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { releaseLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { falconCommand } from '../../lib/shell.js';
 import { retireHost } from '../lifecycle/retire.js';
 import { noteMembership } from './membership.js';
 import { findAll, sayMoved } from '../moved.js';
-import type { Output } from '../output.js';
+import type { Confirm, Output } from '../output.js';
 import { answered } from '../replicas.js';
 import { waitForService } from '../lifecycle/waiting.js';
 
 export interface RecoverParams {
   readonly from: string;
-  /** Called when the possible loss has been stated. It throws to leave everything as it is. */
-  confirm(): Promise<void>;
+  readonly confirm: Confirm;
 }
 
 /** May be run again after an interruption. Returns the exit code. Errors: RECOVER_REFUSED, USAGE, HOST_UNREACHABLE, START_FAILED. */
@@ -39,12 +39,17 @@ export async function recoverCluster(
   const looked = await findAll(listed);
   sayMoved(looked, output);
   const { place, rows } = looked;
-  const state = await survivorOf(place, from);
+  const state = await place.host(from).ask('survivor');
   if (state.recovered) output.out(`${from} is the only member already`);
   else {
     refuseWhileAlive(place.config, rows);
-    for (const line of lossLines(place.config, await statusOf(place, from), state, rows)) output.out(line);
-    await params.confirm();
+    const lines = lossLines(place.config, await statusOf(place, from), state, rows);
+    const about = JSON.stringify([
+      state.guest,
+      place.config.nodes.map(({ name }) => name),
+      answered(rows).length,
+    ]);
+    params.confirm({ lines, wanted: from, about });
   }
   const timeoutMs = bounds.recoverMs + boundsOf(place).adminSlowMs;
   const membership = await place.host(from).ask('recover', {}, { timeoutMs });
@@ -63,19 +68,11 @@ export async function recoverCluster(
 }
 
 async function awaitService(place: OpenCluster, output: Output): Promise<number> {
+  await releaseLock();
   const interrupt = new Interrupt();
   const { text, code } = await waitForService(place, interrupt, output).finally(() => interrupt.dispose());
   output.out(text);
   return code;
-}
-
-async function survivorOf(place: OpenCluster, node: string): Promise<SurvivorState> {
-  try {
-    return await place.host(node).ask('survivor');
-  } catch (error) {
-    if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
-    throw new FalconError('RECOVER_REFUSED', `${node} runs an older release; upgrade it first`);
-  }
 }
 
 /** This machine may reach members that the survivor does not. */

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, renameSync } from 'node:fs';
 
 import { realFileSystem } from '../../adapters/file-system.js';
 import { createHardState, readmittedState } from '../../adapters/hard-state.js';
-import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/directory/cluster.js';
+import { nodeNamed, nodePaths, replacedConfig } from '../../api/directory/cluster.js';
 import { findDaemon } from '../../api/host/lifecycle.js';
 import { isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
@@ -11,6 +11,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { confirmLock } from '../../hosts/vm-lock.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
@@ -19,6 +20,7 @@ import { rehearseMember } from '../check/rehearsal.js';
 import { requirePassed, type Rehearsing } from '../check/verdict.js';
 import { stopReplica } from '../lifecycle/leaving.js';
 import { findReplacement } from '../create/machines.js';
+import { updateOwnConfig } from '../config-update.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
 import { requireCurrentSecret } from '../lifecycle/secret.js';
 import type { Output } from '../output.js';
@@ -89,7 +91,8 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   }
   await tellBackups(place, survivors.backups, { node: name, ...now }, output);
   if (!moves) await endOrphan(place, rows, name, output);
-  writeConfig(place.directory, config);
+  await updateOwnConfig(place.directory, () => config);
+  await confirmLock();
   const paths = nodePaths(place.directory, name);
   if (existsSync(paths.directory))
     renameSync(paths.directory, `${paths.directory}.replaced-${before.incarnation}`);
@@ -116,7 +119,7 @@ async function endOrphan(
 ): Promise<void> {
   if (rows.some((row) => row.node === name && unreachedReason(row) !== null)) return;
   try {
-    if ((await place.host(name).fate()).orphan === true) await place.host(name).stop();
+    if ((await place.host(name).fate()).orphan === true) await place.host(name).stop({ when: 'orphan' });
   } catch (error) {
     output.say(`warning: the old host of ${name} may still have a paused QEMU: ${messageOf(error)}`);
   }

@@ -26,9 +26,9 @@ export async function withMembers<Result>(
   const links = place.config.nodes.map((node) => new DiskLink(place, node));
   const [members, failures] = [[] as Member[], [] as FalconError[]];
   try {
-    // Always in this order, so that two commands cannot wait for each other's locks.
-    for (const link of links) {
-      const state = await link.call('open').catch(asFalconError);
+    const states = await Promise.all(links.map((link) => link.call('open').catch(asFalconError)));
+    for (const [at, link] of links.entries()) {
+      const state = states[at]!;
       if (!(state instanceof FalconError)) members.push({ name: link.node.name, link, state });
       else if (state.code === 'HOST_UNREACHABLE') failures.push(state);
       else throw state;
@@ -51,14 +51,23 @@ export function serversAmong(members: readonly Member[]): Member[] {
   return members.filter(({ link }) => link.node.vm);
 }
 
-/** Runs a step on all members at once. Errors: the first, once all steps have ended. */
+/** Runs a step on all members at once. Errors: as for `valuesOf`, once all steps have ended. */
 export async function onEach<Result>(
   members: readonly Member[],
   step: (member: Member) => Promise<Result>,
 ): Promise<Result[]> {
-  const outcomes = await Promise.allSettled(members.map(step));
-  return outcomes.map((outcome) => {
-    if (outcome.status === 'rejected') throw asFalconError(outcome.reason);
-    return outcome.value;
-  });
+  return valuesOf(await Promise.allSettled(members.map(step)));
+}
+
+/** Errors: the first, with the details of all. */
+export function valuesOf<Result>(outcomes: readonly PromiseSettledResult<Result>[]): Result[] {
+  const [first, ...more] = outcomes.flatMap((one) =>
+    one.status === 'rejected' ? [asFalconError(one.reason)] : [],
+  );
+  if (first === undefined) return outcomes.map((one) => (one as PromiseFulfilledResult<Result>).value);
+  const details = [
+    first.detail,
+    ...more.map(({ code, detail, message }) => (code === first.code ? detail : message)),
+  ];
+  throw new FalconError(first.code, details.join('; '), { node: first.node, cause: first });
 }

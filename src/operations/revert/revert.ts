@@ -13,7 +13,7 @@ import type { DiskOrigin } from '../../guest/schedule.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
+import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { falconCommand } from '../../lib/shell.js';
 import { formatBytes } from '../../lib/units.js';
@@ -27,14 +27,16 @@ import type { PointChoice } from '../archive/points.js';
 import { repositoriesOf, storePoint } from '../archive/snapshot.js';
 import { Work } from '../archive/work.js';
 import { nameOfVm } from '../known-vms.js';
+import { refuseReplaced } from '../lifecycle/replaced.js';
+import { shutDownGuest, stopInOrder, type CutAfterMs } from '../lifecycle/shutdown.js';
 import { awaitService, startCluster } from '../lifecycle/start.js';
 import { requireRunningHosts } from '../lifecycle/stop.js';
 import { refuseTwin } from '../lifecycle/twins.js';
-import { isPoweredOff, shutDownGuest } from '../lifecycle/vm-power.js';
-import type { Output } from '../output.js';
+import { isPoweredOff } from '../lifecycle/vm-power.js';
+import type { Confirm, Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { fetchAll, fetchElected, primaryOf, requirePrimary } from '../replicas.js';
-import { onEach, serversAmong, withMembers } from './members.js';
+import { onEach, serversAmong, valuesOf, withMembers } from './members.js';
 import type { Member } from './members.js';
 import {
   changedRanges,
@@ -53,10 +55,8 @@ export interface RevertParams {
   readonly repository?: ArchiveTarget | undefined;
   /** Only verifies the point, and reports what would be lost. */
   readonly check?: boolean;
-  /** How long the guest may take to shut down before its power is cut. */
-  readonly graceMs?: number;
-  /** Called before anything changes, with the sentence that describes what is lost. Rejects to abort. */
-  readonly confirm: (loss: string) => Promise<void>;
+  readonly cutAfterMs: CutAfterMs;
+  readonly confirm: Confirm;
 }
 
 interface Job {
@@ -138,31 +138,42 @@ async function revertMembers(job: Job): Promise<Reverted | null> {
   const source = await sourceOf(point, await requireRevertible(job));
   const undo = `before-revert-${nameAt(Date.now()).replace('.qcow2', '')}`;
   const loss = lossText(job);
-  output.say(loss);
   if (params.check === true) {
+    output.say(loss);
     await point.verify();
     output.out(`${nameOfVm(place)} can be reverted to ${point.label ?? point.name}`);
     return null;
   }
-  await params.confirm(loss);
+  await refuseReplaced(place);
+  params.confirm({ lines: [loss], wanted: nameOfVm(place) });
   await rehearse(job, source);
   const running = members.filter(({ state }) => state.running);
   const resumes = 2 * running.length > place.config.nodes.length;
   if (!resumes) await refuseTwin(place, false, output);
-  const [wasOn, graceMs] = [!isPoweredOff(await fetchAll(place)), params.graceMs ?? bounds.guestShutdownMs];
+  const [wasOn, graceMs] = [
+    !isPoweredOff(await fetchAll(place)),
+    params.cutAfterMs ?? bounds.guestShutdownMs,
+  ];
   interrupt.check();
   if (resumes) await onEach(running, ({ link }) => link.call('resumeAtEnd', wasOn, graceMs));
   try {
-    await shutDownGuest(place, graceMs, output);
-    await onEach(running, ({ link }) => link.call('stop'));
+    const plan = await shutDownGuest(place, params.cutAfterMs, output);
+    const links = new Map(running.map(({ name, link }) => [name, link]));
+    valuesOf(
+      await stopInOrder(plan, [...links.keys()], (name, condition) =>
+        links.get(name)!.call('stop', condition),
+      ),
+    );
     interrupt.check();
     const unconfirmedBranch = await revertStopped(job, source, undo);
     // As falcon up would. An earlier attempt may have left a replica stopped.
-    if (resumes)
-      await Promise.allSettled(members.map(({ link }) => link.call('resumeAtEnd', wasOn, graceMs)));
+    for (const { link } of resumes ? members : [])
+      await link
+        .call('resumeAtEnd', wasOn, graceMs)
+        .catch((error: unknown) => output.say(`warning: ${formatError(error)}`));
     return { resumes, unconfirmedBranch };
   } catch (error) {
-    if (resumes) output.say('the replicas start again');
+    if (resumes && !asFalconError(error).code.startsWith('SHUTDOWN_')) output.say('the replicas start again');
     throw error;
   }
 }
@@ -221,16 +232,21 @@ async function rehearse(job: Job, source: Source): Promise<void> {
 /** Returns the new branch unless every host has it. */
 async function revertStopped(job: Job, given: Source, undo: string): Promise<number | null> {
   const { place, repository, point, members, interrupt, work, output } = job;
-  const holds = await Promise.allSettled(
-    serversAmong(members).map(async (member): Promise<Target> => ({
-      ...member,
-      held: await member.link.call('hold'),
-    })),
+  const [targets, failures] = [[] as Target[], new Map<string, FalconError>()];
+  await onEach(serversAmong(members), (member) =>
+    member.link.call('hold').then(
+      (held) => void targets.push({ ...member, held }),
+      (error: unknown) => void failures.set(member.name, asFalconError(error)),
+    ),
   );
-  const targets = holds.flatMap((hold) => (hold.status === 'fulfilled' ? [hold.value] : []));
+  for (const { message } of failures.values()) output.say(`warning: a host is left out: ${message}`);
   const name = await newestDisks(place, await fetchAll(place));
   const newest = targets.find((target) => target.name === name);
-  if (newest === undefined) throw asFalconError(holds.find((hold) => hold.status === 'rejected')?.reason);
+  if (newest === undefined)
+    throw (
+      failures.get(name) ??
+      new FalconError('HOST_UNREACHABLE', `${name} has the newest disks, and was left out`)
+    );
   await storePoint(place, repository, { name: undo, retention: null }, output);
   // A member that is left out must not take its disks for related to the new ones.
   const source = isSplitByDamage(given, newest.held.origin)

@@ -2,11 +2,11 @@
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { writeConfig } from '../../api/directory/cluster.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { withLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
@@ -18,10 +18,12 @@ import { listPoints } from '../archive/point-commands.js';
 import { openPoint } from '../archive/point-link.js';
 import type { PointReader } from '../archive/point-reader.js';
 import { Work } from '../archive/work.js';
+import { updateHostConfig, updateOwnConfig } from '../config-update.js';
+import { nameOfVm } from '../known-vms.js';
 import { originOf, writeOrigin } from '../lifecycle/twins.js';
 import { readStandby } from '../observe/standby.js';
 import type { StandbyStatus } from '../observe/standby.js';
-import type { Output } from '../output.js';
+import type { Confirm, Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { onEach, serversAmong, withMembers } from './members.js';
 import type { Member } from './members.js';
@@ -30,8 +32,8 @@ import type { Target } from './point-update.js';
 
 export interface Conversion {
   readonly from: ArchiveTarget;
-  /** Called before disks that have been in use are overwritten, with a warning. Rejects to abort. */
-  readonly confirm: (loss: string) => Promise<void>;
+  /** Called before disks that have been in use are overwritten. */
+  readonly confirm: Confirm;
 }
 
 interface Job {
@@ -49,7 +51,16 @@ const refusal = (why: string): FalconError => new FalconError('STANDBY_REFUSED',
  * Updates a standby to the newest point. `conversion` first makes the cluster one, or changes its repository.
  * Errors: STANDBY_REFUSED, HOST_UNREACHABLE, BACKUP_INVALID, DISK_FAILED, INTERRUPTED, those of `confirm`.
  */
-export async function updateStandby(
+export function updateStandby(
+  directory: string,
+  conversion: Conversion | null,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  return withLock(directory, { needs: 'any' }, () => updateLocked(directory, conversion, interrupt, output));
+}
+
+async function updateLocked(
   directory: string,
   conversion: Conversion | null,
   interrupt: Interrupt,
@@ -96,7 +107,7 @@ function requireFollowing({ members, point, from }: Job): void {
 }
 
 /** Every member gets its record before any disk changes. So a member without one has been promoted. */
-async function convert({ place, from, point, members, output }: Job, { confirm }: Conversion): Promise<void> {
+async function convert({ place, from, point, members }: Job, { confirm }: Conversion): Promise<void> {
   const { directory, config } = place;
   const joining = members.filter(({ state }) => state.standby === null);
   if (joining.length > 0 && members.length < config.nodes.length)
@@ -106,11 +117,10 @@ async function convert({ place, from, point, members, output }: Job, { confirm }
   if (isAhead || (joining.length > 0 && !isFresh)) {
     const keep = falconCommand('backup', directory, '--to', 'FILE', '--download');
     const loss = `The disks of ${config.cluster} are overwritten with the point of ${point.manifest.createdAt}. What only they hold is lost; ${keep} saves it.`;
-    output.say(loss);
-    await confirm(loss);
+    confirm({ lines: [loss], wanted: nameOfVm(place) });
   }
   // Its units no longer start with their hosts.
-  await onEach(joining, ({ link }) => link.call('stop'));
+  await onEach(joining, ({ link }) => link.call('stop', { when: 'off' }));
   await onEach(members, ({ link }) => link.call('hold'));
   await onEach(members, ({ link, state }) =>
     link.call('setStandby', { from, point: state.standby?.point ?? null }),
@@ -157,12 +167,8 @@ async function growDisks({ place, point, members }: Job): Promise<ClusterConfig>
     const disks = vm.disks.map((disk, at) => ({ ...disk, sizeMiB: Math.max(disk.sizeMiB, sizes[at]!) }));
     return { ...config, vm: { ...vm, disks } };
   };
-  for (const { name } of members) {
-    const config = await place.host(name).config();
-    if (grown(config) !== config) await place.host(name).configure(grown(config));
-  }
-  if (grown(place.config) !== place.config) writeConfig(place.directory, grown(place.config));
-  return grown(place.config);
+  for (const { name } of members) await updateHostConfig(place.host(name), grown);
+  return (await updateOwnConfig(place.directory, grown)).config;
 }
 
 /** Updates after each new point, and repeats what fails. Returns after a promotion or a signal. */

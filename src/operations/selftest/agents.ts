@@ -1,32 +1,27 @@
 /** The sessions with the agents of a test VM (src/hosts/selftest/agent.ts): one on each host, or one on this machine. */
-import { spawn } from 'node:child_process';
-import { join } from 'node:path';
-
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
+import { Channel } from '../../hosts/channel.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
 import type { Relayed } from '../../hosts/selftest/relay.js';
-import { sessionWith, SshSession } from '../../hosts/ssh.js';
-import type { Ssh } from '../../hosts/ssh.js';
+import { HostSession } from '../../hosts/session.js';
+import { sessionWith } from '../../hosts/sessions.js';
+import { startHostProgram } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, FalconError } from '../../lib/errors.js';
-import { repositoryRoot } from '../../lib/root.js';
+import { messageOf } from '../../lib/errors.js';
 
 export interface TestedHost extends Platform {
   readonly nodes: readonly string[];
 }
 
 interface Agent {
-  readonly session: SshSession;
+  readonly session: HostSession;
   readonly nodes: readonly NodeConfig[];
 }
 
-/** Detached, so that no signal for the command interrupts the cleanup. */
-function serveHere(): Ssh {
-  return spawn(process.execPath, [join(repositoryRoot, 'dist/src/hosts/main.js'), 'serve'], {
-    detached: true,
-  });
+function serveHere(): Channel {
+  return new Channel('this machine', startHostProgram(['serve']));
 }
 
 export class Agents {
@@ -38,22 +33,20 @@ export class Agents {
     this.place = place;
     this.all = hasMachines(place)
       ? nodes.map((node) => ({ session: sessionWith(node.ssh!), nodes: [node] }))
-      : [{ session: new SshSession('this machine', serveHere), nodes }];
+      : [{ session: new HostSession('this machine', serveHere), nodes }];
   }
 
-  /** Before the VM is made. Errors: VERSION_MISMATCH, those of SelftestAgent.open. */
+  /** Before the VM is made. Errors: those of SelftestAgent.open. */
   open(limitMs: number): Promise<TestedHost[]> {
     const { cluster } = this.place.config;
     const directory = hasMachines(this.place) ? null : this.place.directory;
     const open = async ({ session, nodes }: Agent): Promise<TestedHost> => {
-      try {
-        const params = { cluster, directory, limitMs };
-        const platform = await session.request('selftest-open', params, bounds.hostFactsMs);
-        return { nodes: nodes.map(({ name }) => name), ...platform };
-      } catch (error) {
-        if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
-        throw new FalconError('VERSION_MISMATCH', `upgrade ${session.destination} for the self-test`);
-      }
+      const platform = await session.request(
+        'selftest-open',
+        { cluster, directory, limitMs },
+        bounds.hostFactsMs,
+      );
+      return { nodes: nodes.map(({ name }) => name), ...platform };
     };
     return Promise.all(this.all.map(open));
   }
@@ -78,8 +71,7 @@ export class Agents {
         await session.request('selftest-close', {}, bounds.hostStopMs);
         return [];
       } catch (error) {
-        const { code, message } = asFalconError(error);
-        return code === 'METHOD_UNKNOWN' ? [] : [message];
+        return [messageOf(error)];
       }
     };
     return (await Promise.all(this.all.map(close))).flat();

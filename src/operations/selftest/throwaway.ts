@@ -14,6 +14,7 @@ import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { testBridgeOf } from '../../hosts/selftest/test-vm.js';
 import type { Needs } from '../../hosts/trial/needs.js';
+import { withLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
@@ -25,7 +26,7 @@ import { makeCluster, settleCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
-import type { Output } from '../output.js';
+import type { Loss, Output } from '../output.js';
 import { fetchAll, primaryOf } from '../replicas.js';
 import { Agents } from './agents.js';
 import { Client } from './client.js';
@@ -181,13 +182,14 @@ async function eventsOf({ config, host }: OpenCluster): Promise<EventRecord[]> {
 
 /** The operator's directory, and the part of any host whose agent has died. Returns why that failed. */
 async function removeRest(directory: string, cluster: string): Promise<string[]> {
-  const confirm = (found: string): Promise<void> =>
-    found === cluster
-      ? Promise.resolve()
-      : Promise.reject(new FalconError('DESTROY_REFUSED', `${found} is not the test VM`));
+  const confirm = ({ wanted }: Loss): void => {
+    if (wanted !== cluster) throw new FalconError('DESTROY_REFUSED', `${wanted} is not the test VM`);
+  };
   try {
     if (existsSync(join(directory, 'falcon.json')))
-      await destroyVm(directory, { without: [], confirm }, silent);
+      await withLock(directory, { needs: 'any' }, () =>
+        destroyVm(directory, { without: [], confirm }, silent),
+      );
     else if (existsSync(directory)) rmdirSync(directory);
     return [];
   } catch (error) {

@@ -6,7 +6,7 @@ import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
 import { clock, listed } from './format.js';
 import { actionLabels, offerOf } from './offers.js';
-import type { OfferName } from './offers.js';
+import type { Offer, OfferName } from './offers.js';
 
 /** `subject`: as for `offerOf`. `about`: its name for people. */
 export type Button = (name: OfferName, subject?: string, about?: string) => Element;
@@ -58,7 +58,7 @@ export async function press(button: HTMLElement, current: () => VmView | undefin
     if (now?.id !== vm.id || JSON.stringify(offerOf(now, name, subject)) !== JSON.stringify(offer))
       throw new Error('its state has changed meanwhile, so nothing was done');
     if (name === 'transfer') await transfer(vm, subject);
-    else await post(`/vms/${vm.id}/${name}`, inputOf(name, subject, field?.control.value ?? ''));
+    else await post(`/vms/${vm.id}/${name}`, inputOf(name, offer, subject, field?.control.value ?? ''));
   } catch (error) {
     notify(`${clock(Date.now())} ${vm.name}: ${messageOf(error)}`, 'bad');
   }
@@ -94,9 +94,10 @@ async function fieldOf(name: OfferName): Promise<Parameters<typeof confirmed>[2]
   return { label: 'Image', control: control as HTMLSelectElement };
 }
 
-function inputOf(name: OfferName, subject: string, typed: string): object {
+function inputOf(name: OfferName, offer: Offer, subject: string, typed: string): object {
   const inputs: Partial<Record<OfferName, object>> = {
     start: subject === '' ? {} : { node: subject },
+    shutdown: { force: offer.cutsPower },
     snapshot: { name: typed },
     revert: { point: subject },
     insert: { drive: subject, iso: typed },

@@ -12,6 +12,7 @@ export interface Offer {
   readonly consequence?: string;
   /** It interrupts the service, or discards state. */
   readonly isDestructive?: boolean;
+  readonly cutsPower?: boolean;
 }
 
 export const actionLabels: Readonly<Record<ActionName, string>> = {
@@ -54,7 +55,8 @@ const offers: Readonly<Record<OfferName, (vm: VmView, subject: string) => Offer>
       whyNot: replicasRun(vm) ? whyNotAllHosts(vm) : 'No replica runs',
       consequence: isForced
         ? `The guest cannot shut down cleanly now, so this is like a power cut. ${discarded(vm.outage)}All replicas stop.`
-        : `${discarded(vm.outage)}Clients lose their connections. If the guest ignores its power button, its power is cut. All replicas stop.`,
+        : `${discarded(vm.outage)}Clients lose their connections. All replicas stop, unless the guest ignores its power button.`,
+      cutsPower: isForced,
       isDestructive: true,
     };
   },

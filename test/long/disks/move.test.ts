@@ -91,7 +91,7 @@ const oneHost: Step = async (t, bed) => {
   const [before, former] = [await daemonsOf(cluster), imageOf(cluster, node)];
   const { status, out } = await falcon('disk', 'move', cluster.directory, '--storage', ssd, '--node', node);
   t.equal(status, 0);
-  t.match(out, `${node} keeps its former disks until you delete them: ${former}`);
+  t.match(out, `${node} no longer needs its former disks, so you may delete them: ${former}`);
   const after = await daemonsOf(cluster);
   t.same(
     Object.keys(after).filter((name) => after[name] !== before[name]),

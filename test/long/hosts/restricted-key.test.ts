@@ -7,7 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 
 import { loadConfig } from '../../../src/api/directory/cluster.js';
-import { commandThere, SshSession, startSsh } from '../../../src/hosts/ssh.js';
+import { Channel } from '../../../src/hosts/channel.js';
+import { HostSession } from '../../../src/hosts/session.js';
+import { startSsh } from '../../../src/hosts/ssh.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { FakeHosts } from '../../support/fake-hosts.js';
 import { falcon } from '../../support/live-cluster.js';
@@ -31,10 +33,10 @@ void t.test('a restricted key', { skip: whyNoNamespaces() ?? false }, async (t) 
   const { cluster } = config;
   t.same(readdirSync(hosts.clustersOf('h2')), [cluster]);
 
-  await t.rejects(commandThere('h1', ['touch', join(base, 'x')], new AbortController().signal), {
-    message: /HOST_RESTRICTED/,
+  t.match(await new Channel('h1', startSsh('h1', ['touch', join(base, 'x')])).ended, {
+    code: 'HOST_RESTRICTED',
   });
-  const session = new SshSession('h1');
+  const session = new HostSession('h1');
   t.teardown(() => session.close());
   const notifying = (notify: string[]) => ({ ...config, guard: { ...config.guard, notify } });
   const configure = (next: object) =>
