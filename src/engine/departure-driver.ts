@@ -89,6 +89,8 @@ export class DepartureDriver {
     const { desired, syncing } = admin.status;
     const survey = roster.survey();
     const isOff = !this.ports.hasPower || (led?.verdict.outage === 'stopped' && !syncing);
+    // An order that never cuts the power must not hold up the host.
+    const isGoingOff = desired !== 'running' && (admin.power.cuts || led?.verdict.outage === 'stopped');
     const standings = led?.verdict.members.map(({ standing }) => standing) ?? [];
     // Only the primary sees how far a resync has come.
     const isUnseen = admin.queuedMembers.length > 0 || (role !== 'primary' && standings.includes('syncing'));
@@ -107,7 +109,7 @@ export class DepartureDriver {
         .filter((node) => guard.objection(this.ports.clock.now(), node) !== null),
       newest: newestOf(guest),
       isPressed: admin.power.hasUnrecordedPress,
-      power: desired === 'running' ? 'on' : isOff ? 'off' : 'going-off',
+      power: desired !== 'running' && isOff ? 'off' : isGoingOff ? 'going-off' : 'on',
       progress: JSON.stringify([
         standings.filter((standing) => standing === 'unreachable').length,
         isUnseen ? this.now : resyncs,

@@ -40,7 +40,7 @@ export class VmAdmin {
   readonly machine: Pick<MachineChange, 'state' | 'has' | 'growAlone' | 'retry' | 'failure'>;
   readonly media: Pick<MediaOrders, 'current' | 'change'>;
   readonly hotPlug: Pick<HotPlug, 'failure'>;
-  readonly power: Pick<Power, 'depart' | 'shutDownAlone' | 'hasUnrecordedPress'>;
+  readonly power: Pick<Power, 'cuts' | 'depart' | 'shutDownAlone' | 'hasUnrecordedPress'>;
   readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
   readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
   private readonly parts: VmParts;

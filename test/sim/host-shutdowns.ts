@@ -159,6 +159,15 @@ async function rebootWhileLinksAreCut(drill: Drill): Promise<void> {
   await boot(drill, primary);
 }
 
+/** The guest ignores the power button, and no command is left to withdraw the order. */
+async function rebootAfterKilledDown(drill: Drill): Promise<void> {
+  const primary = await drill.primary();
+  primary.guest!.shutdownMs = Infinity;
+  void engine.power(primary, 'down', bounds.neverMs);
+  await drill.pass(limits.verdictMs);
+  await rebootTolerated(drill, primary);
+}
+
 type Overlap = 'nothing' | 'election' | 'no majority' | 'daemon crash' | 'backup returns' | 'up';
 
 /** No other server is left, so the guest is shut down. The overlap begins when its power button is pressed. */
@@ -231,6 +240,7 @@ export const hostShutdowns = {
   'the last server reboots as a backup returns': (drill) => lastServerReboots(drill, 'backup returns'),
   'the last server reboots as an operator runs up': (drill) => lastServerReboots(drill, 'up'),
   'all hosts shut down': allShutDown,
+  'the primary reboots after a down was killed': rebootAfterKilledDown,
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;
 
 export type HostShutdown = keyof typeof hostShutdowns;

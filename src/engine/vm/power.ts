@@ -60,6 +60,11 @@ export class Power {
     return this.cause;
   }
 
+  /** Whether the order in the record cuts the power of a guest that does not shut down. */
+  get cuts(): boolean {
+    return this.ports.record.current.power.graceMs !== bounds.neverMs;
+  }
+
   desired(view: View): DesiredState {
     return desiredIn(this.ports.record.current, view);
   }
@@ -213,7 +218,10 @@ export class Power {
       pressedBootOp === undefined
         ? { cause: 'order', order: 'down' }
         : { cause: 'host-shutdown', inSync: stayingInSync(facts.survey) };
-    if (facts.now >= since + graceMs) this.cut(facts, 'cut', reason);
+    // The command that has given the order may have died, and a later reboot must not leave the VM off.
+    if (!this.cuts && facts.now >= since + bounds.guestShutdownMs + bounds.shutdownWaitMs)
+      this.propose(facts, { power: this.next(facts.view, 'running', bounds.guestShutdownMs, true) });
+    else if (facts.now >= since + graceMs) this.cut(facts, 'cut', reason);
     else this.press(facts.now, reason);
   }
 
