@@ -13,6 +13,7 @@ import type { Cluster } from './cluster.js';
 import { faultActions } from './faults.js';
 import { backupFsyncAction } from './host-reboots.js';
 import { limits } from './limits.js';
+import { overlapAction } from './overlaps.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import { pathActions } from './paths.js';
 import { sharedCauseActions } from './shared-causes.js';
@@ -217,6 +218,7 @@ export const actions: readonly Action[] = [
   { name: 'down', lowersTolerance: true, perform: (step) => downAndUp(step, 'down') },
   { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },
   onlyWaitingAction,
+  overlapAction,
   ...faultActions,
   backupFsyncAction,
   ...sharedCauseActions,

@@ -14,12 +14,16 @@ import { seconds } from '../demo/stage.js';
 import { SlowFsync } from '../faults/slow-fsync.js';
 import { isVolume, mountVolume } from '../faults/volumes.js';
 import { execute, outputOf } from './programs.js';
-import type { Argv } from './programs.js';
+import type { Argv, Result } from './programs.js';
 import { StepAborted } from './run-state.js';
 import type { RunState } from './run-state.js';
 
 const cli = join(repositoryRoot, 'dist/src/cli/main.js');
 const netScript = join(repositoryRoot, 'cluster/hosts/net');
+
+function lastLineOf({ stdout, stderr }: Result): string {
+  return (stderr || stdout).trim().split('\n').at(-1) ?? '';
+}
 
 export class Cluster {
   readonly directory: string;
@@ -60,16 +64,25 @@ export class Cluster {
 
   /** `name`: the command, with the flags that it is counted by. Returns its output; aborts the step if it fails. */
   async falcon(name: string, args: readonly string[] = [], expected = 0): Promise<string> {
+    const startedMs = monotonicMs();
+    const result = await this.attempt(name, args);
+    const { status, stdout } = result;
+    this.run.checker.commandEnded({ name, startedMs, status, expected, stderr: lastLineOf(result) });
+    if (status !== expected) throw new StepAborted();
+    return stdout;
+  }
+
+  /** A command that may fail. */
+  async attempt(name: string, args: readonly string[]): Promise<Result> {
     this.run.check();
     this.run.announce(`  falcon ${[name, ...args].join(' ')}`);
     const startedMs = monotonicMs();
-    const { status, stdout, stderr } = await execute(this.commandLine(name, args));
+    const result = await execute(this.commandLine(name, args));
     this.run.interrupt.check();
-    const lastLine = (stderr || stdout).trim().split('\n').at(-1) ?? '';
-    this.run.record(`  exit ${status} after ${seconds(monotonicMs() - startedMs)} s: ${lastLine}`);
-    this.run.checker.commandEnded({ name, startedMs, status, expected, stderr: lastLine });
-    if (status !== expected) throw new StepAborted();
-    return stdout;
+    this.run.record(
+      `  exit ${result.status} after ${seconds(monotonicMs() - startedMs)} s: ${lastLineOf(result)}`,
+    );
+    return result;
   }
 
   /** How long the CLI takes to load under the present load. */

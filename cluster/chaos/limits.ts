@@ -24,6 +24,10 @@ export const limits = {
   slowLinkRate: '20mbit',
   /** Commands begin this long, at most, after the last response: before or after `guard.silentMs` has passed. */
   silenceMs: 8000,
+  /** A command is stopped or killed up to one of these times after it has taken the lock. */
+  overlapAfterMs: [500, 3000, 10_000],
+  /** It continues up to this long after the second one has begun. */
+  overlapLastsMs: 15_000,
   pollMs: 100,
   retryMs: 500,
   outputBytes: 256 * 1024 * 1024,

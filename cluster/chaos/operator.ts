@@ -12,6 +12,7 @@ import type { Action } from './actions.js';
 import { backupFsyncAction, failStarts, shutDownHost } from './host-reboots.js';
 import { limits } from './limits.js';
 import type { Options } from './options.js';
+import { overlapAction } from './overlaps.js';
 import { StepAborted } from './run-state.js';
 import { sharedCauseActions } from './shared-causes.js';
 import type { Step, Testbed } from './step.js';
@@ -37,12 +38,13 @@ interface Plan {
 
 /**
  * Even the shortest run has a failover in the middle of a command, a reboot of the guest, commands beside waiting
- * clients, and a reboot of the primary's host after a fault.
+ * clients, two commands that overlap, and a reboot of the primary's host after a fault.
  */
 const opening: readonly Plan[] = [
   { action: verifyDisksAction, death: { role: 'primary', afterMs: 200, permanent: false }, meanwhile: null },
   { action: rebootAction, death: null, meanwhile: null },
   { action: onlyWaitingAction, death: null, meanwhile: null },
+  { action: overlapAction, death: null, meanwhile: null },
   {
     action: backupFsyncAction,
     death: { role: 'primary', afterMs: 0, permanent: false, orderly: true, failedStarts: 2 },

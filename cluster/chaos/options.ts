@@ -25,8 +25,9 @@ export const help = `usage: make chaos [NAME=VALUE]...
 
 Runs a VM on three hosts (network namespaces) while clients write to it, a random operator runs admin commands,
 and hosts die silently, reboot, fail to start their daemon, hang, fill up, lose one direction of a link or get busy.
-The actions all-* strike every host at once. Only an ordered reboot of the guest may change its boot id. Stops at the
-first violation, keeps the logs, and prints the seed and the timeline. The actions on volumes need loop devices.
+The actions all-* strike every host at once, and overlap stops or kills a command while another one runs.
+Only an ordered reboot of the guest may change its boot id. Stops at the first violation, keeps the logs, and prints
+the seed and the timeline. The actions on volumes need loop devices.
 
   SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]
   SEED=N        decides the order of steps, their targets and their delays  [random]
