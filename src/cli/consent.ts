@@ -48,12 +48,18 @@ export async function withQuestions<Result>(
  * For an operation that loses something. It prints the loss, and returns if the operator has agreed to it. `output`: that of
  * an attempt of `withQuestions`. Errors: USAGE without a terminal.
  */
-export function consentTo(purpose: string, declined: string, options: Options, output: Output): Confirm {
+export function consentTo(
+  purpose: string,
+  declined: string,
+  options: Options,
+  output: Output,
+  print = output.say,
+): Confirm {
   return ({ lines, wanted, about = lines.join() }) => {
     const question = { purpose, wanted, declined, about };
     if (answered.get(output) === JSON.stringify(question)) return;
     if (answered.has(output)) output.say('the VM has changed since that question');
-    for (const line of lines) output.say(line);
+    for (const line of lines) print(line);
     if (options.flag('yes')) return;
     if (!process.stdin.isTTY)
       throw new FalconError('USAGE', '--yes is missing, and there is no terminal to ask on');

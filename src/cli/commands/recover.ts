@@ -15,7 +15,7 @@ export const recover: Command = {
   },
   run(directory, options, output) {
     const from = options.needed('from');
-    const confirm = consentTo('To continue', 'nothing was changed', options, output);
+    const confirm = consentTo('To continue', 'nothing was changed', options, output, output.out);
     return recoverCluster(directory, { from, confirm }, output);
   },
 };
