@@ -12,14 +12,20 @@ import { isHere } from './launch.js';
 import { HostSession } from './session.js';
 import { serveWords, startHostProgram, startOn, startSsh } from './ssh.js';
 import { hostedClusters } from './unit.js';
-import type { VmLock } from './vm-lock.js';
+
+/** As vm-lock.ts describes these. */
+interface HeldLock {
+  admit(session: HostSession): Promise<string | undefined>;
+  confirm(): Promise<void>;
+  release(): Promise<void>;
+}
 
 export interface CommandScope {
   /** As other operators see it while it holds a lock, such as `disk move`. */
   readonly command: string;
   readonly say: (line: string) => void;
   readonly sessions: Map<string, HostSession>;
-  lock: VmLock | null;
+  lock: HeldLock | null;
 }
 
 const scopes = new AsyncLocalStorage<CommandScope>();

@@ -29,7 +29,7 @@ void t.test('a command that hangs blocks only changes, until its lock is broken'
   first.kill('SIGSTOP');
 
   const second = start('down');
-  const [notice] = await once(second.stderr, 'data');
+  const notice = await once(second.stderr, 'data');
   const holder = String.raw`falcon restart \(\S+ on \S+, process ${first.pid}, since 20\S+Z\)`;
   t.match(String(notice), new RegExp(`^waiting: ${holder} holds the lock; .*falcon unlock `));
   second.kill('SIGKILL');

@@ -59,6 +59,8 @@ const callers: Readonly<Record<string, readonly string[]>> = {
 const usesInHandlers = [
   // SIGKILL for a QEMU that has ignored the SIGTERM of an allowed end.
   'adapters/qemu/machine uses adapters/qemu/qemu-process#kill',
+  // It ends no guest that it has found, or that has served.
+  'hosts/launch uses hosts/launch#undoStart',
 ];
 
 /** Acts that are data: log entries, disk notes, signals, and commands to QEMU or libvirt. */

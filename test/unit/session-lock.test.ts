@@ -1,4 +1,4 @@
-/** A host's part of a VM's lock, where the host itself is in trouble. */
+/** A host's part of a VM's lock, where the host itself has a fault. */
 import { mkdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 

@@ -73,7 +73,7 @@ export function installClock(): void {
   syncBuiltinESMExports();
 }
 
-/** Lets time pass until `work` has ended, and then drops all timers. Time stands still during real I/O. */
+/** Lets time pass until `work` has ended, and then drops all timers. Time is paused during real I/O. */
 export async function runToEnd<Result>(work: Promise<Result>): Promise<Result> {
   let hasEnded = false;
   const ended = work.finally(() => (hasEnded = true));

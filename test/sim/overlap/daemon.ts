@@ -138,7 +138,7 @@ export class Daemons {
       'member-add': ({ node }) => {
         this.requirePrimary(machine);
         if (engine.config.nodes.some(({ name }) => name === node.name)) return membershipOf(engine.config);
-        return commit(membershipOf(withLearner(engine.config, node as Parameters<typeof withLearner>[1])));
+        return commit(membershipOf(withLearner(engine.config, node)));
       },
       'member-remove': ({ node }) => {
         this.requirePrimary(machine);

@@ -9,7 +9,7 @@ import { commandNames, lockingOf } from '../../../src/cli/commands.js';
 import { sleep } from '../../../src/lib/time.js';
 import type { Site } from './site.js';
 
-/** What a command's help tells the operator to expect. */
+/** What a command's help announces to the operator. */
 export type Announcement = 'reboot' | 'power-cut' | 'revert' | 'loss' | 'fewer-members' | 'removal';
 
 export interface Drill {
