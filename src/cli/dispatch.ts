@@ -1,5 +1,5 @@
 /** Finds the command that a command line names, and runs it under the VM's lock if its entry in the table asks for that. */
-import { asCommand } from '../hosts/sessions.js';
+import { asCommand, finishLocalSessions } from '../hosts/sessions.js';
 import { withLock } from '../hosts/vm-lock.js';
 import { exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { repositoryRoot } from '../lib/root.js';
@@ -48,7 +48,9 @@ export async function runCommandLine(given: readonly string[], output: Output): 
     return exitCodes.ok;
   }
   const { directory, options } = parsed;
-  return asCommand(verb, output.say, () => run(command, directory, options, output));
+  return asCommand(verb, output.say, () =>
+    run(command, directory, options, output).finally(finishLocalSessions),
+  );
 }
 
 async function run(command: Command, given: string, options: Options, output: Output): Promise<number> {

@@ -83,6 +83,17 @@ export class HostSession {
     channel?.abort();
   }
 
+  /** Ends the session in order. It waits a moment for the program to exit, which a step under way may delay. */
+  async finish(): Promise<void> {
+    const { channel } = this;
+    if (channel === null) return;
+    const { promise, resolve } = Promise.withResolvers<unknown>();
+    const late = setTimeout(resolve, bounds.adminRequestMs);
+    channel.input.end();
+    await Promise.race([channel.ended, promise]);
+    clearTimeout(late);
+  }
+
   private open(): Channel {
     this.hasAnswered = false;
     const channel = this.connect();

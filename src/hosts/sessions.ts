@@ -1,6 +1,6 @@
 /** The sessions of the running command. It has one with each host, however often its operations open the cluster. */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { join } from 'node:path';
+import { isAbsolute, join } from 'node:path';
 import { createInterface } from 'node:readline';
 
 import type { NodeConfig } from '../api/config/config.js';
@@ -63,6 +63,12 @@ export function localSession(directory: string): HostSession {
     createInterface(channel.diagnostics).on('line', say);
     return channel;
   });
+}
+
+/** So that no process of the command outlives it on this machine. */
+export async function finishLocalSessions(): Promise<void> {
+  const sessions = [...(currentCommand()?.sessions ?? [])];
+  await Promise.all(sessions.filter(([key]) => isAbsolute(key)).map(([, session]) => session.finish()));
 }
 
 function shared(key: string, connect: () => Channel): HostSession {
