@@ -21,8 +21,6 @@ export interface ImageFile extends NamedFile {
   readonly format: ImageFormat;
   /** Its backing file once that has been checked, so that QEMU opens it with the same format. */
   readonly backing?: ImageFile;
-  /** `path` is an image of this format whose content is the image. QEMU then opens no backing file but `backing`. */
-  readonly container?: ImageFormat;
 }
 
 export interface ImageInfo {
@@ -218,16 +216,14 @@ export async function convertImage(
   await progress.during(`syncing the copy of ${image.label}`, forceFile(target.path));
 }
 
-function nodeOf({ path, format, backing, container }: ImageFile): object {
+function nodeOf({ path, format, backing }: ImageFile): object {
   const file = { driver: statSync(path).isBlockDevice() ? 'host_device' : 'file', filename: path };
   // By default QEMU derives the size of some VHDs from their geometry, which drops the last sectors.
   const size = format === 'vpc' && { force_size_calc: 'current_size' };
-  const contained = container !== undefined && { file: { driver: container, file }, backing: null };
   return {
     driver: format,
     file,
     ...size,
-    ...contained,
     ...(backing !== undefined && { backing: nodeOf(backing) }),
   };
 }

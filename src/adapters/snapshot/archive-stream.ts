@@ -226,7 +226,7 @@ export async function receiveBackup(stream: AsyncIterable<Buffer>, receiver: Bac
     }
     for (const writer of writers) await writer.finish();
   } finally {
-    await reference?.release();
+    reference?.release();
     for (const writer of writers) await writer.release();
   }
 }

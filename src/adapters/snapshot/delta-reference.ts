@@ -4,9 +4,10 @@
  */
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
+import { orNull } from '../../lib/optional-file.js';
 import type { Range } from './archive-filter.js';
-import { NbdImage } from './nbd-image.js';
 import { compress, decodeDelta, pageDigests } from './page-delta.js';
+import { Qcow2Disk } from './qcow2-disk.js';
 
 export interface ChunkDigests {
   /** Of the chunk. */
@@ -32,7 +33,7 @@ export class DeltaReference {
   private readonly source: DeltaSource;
   private readonly asked: Asked[] = [];
   /** One at a time, since a stream goes through its files in order. */
-  private open: { readonly file: number; readonly image: NbdImage | null } | null = null;
+  private open: { readonly file: number; readonly image: Qcow2Disk | null } | null = null;
 
   constructor(source: DeltaSource) {
     this.source = source;
@@ -42,8 +43,8 @@ export class DeltaReference {
   async answer(file: number, range: Range): Promise<void> {
     if (this.asked.length >= bounds.backupChunksAheadMax)
       throw new FalconError('BACKUP_FAILED', 'the stream is damaged: it requests too many digests');
-    const image = await this.imageOf(file);
-    const old = (await image?.read(range.start, range.length).catch(() => null)) ?? null;
+    const image = this.imageOf(file);
+    const old = (await image?.read(range).catch(() => null)) ?? null;
     this.asked.push({ ...range, file, old });
     this.source.reply({ bytes: range.length, digests: await compress(pageDigests(old ?? Buffer.alloc(0))) });
   }
@@ -59,18 +60,16 @@ export class DeltaReference {
     return chunk;
   }
 
-  async release(): Promise<void> {
-    await this.open?.image?.destroy();
+  release(): void {
+    this.open?.image?.close();
     this.open = null;
   }
 
-  private async imageOf(file: number): Promise<NbdImage | null> {
+  private imageOf(file: number): Qcow2Disk | null {
     if (this.open?.file === file) return this.open.image;
-    await this.release();
+    this.release();
     const path = this.source.imageOf(file);
-    const image =
-      path === null ? null : await NbdImage.open(path, 'qcow2', ['--read-only']).catch(() => null);
-    this.open = { file, image };
-    return image;
+    this.open = { file, image: path === null ? null : orNull(() => Qcow2Disk.at(path)) };
+    return this.open.image;
   }
 }

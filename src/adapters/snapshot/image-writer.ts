@@ -5,6 +5,7 @@ import { basename } from 'node:path';
 import { clusterBytes } from './archive-filter.js';
 import { BackupTool } from './archive-tool.js';
 import { NbdImage } from './nbd-image.js';
+import { Qcow2Disk } from './qcow2-disk.js';
 
 export interface ImageWriter {
   write(offset: number, bytes: Buffer): Promise<void>;
@@ -67,7 +68,7 @@ class Qcow2Writer implements ImageWriter {
   private image: NbdImage;
   private compresses = true;
   private readonly backing: Backing | null;
-  private backingImage: Promise<NbdImage> | null = null;
+  private backingDisk: Qcow2Disk | null = null;
   /** A bit for each cluster that the image has. */
   private readonly stored: Uint8Array;
 
@@ -110,9 +111,8 @@ class Qcow2Writer implements ImageWriter {
   }
 
   async release(): Promise<void> {
+    this.backingDisk?.close();
     await this.image.destroy();
-    const backingImage = await this.backingImage?.catch(() => null);
-    await backingImage?.destroy();
   }
 
   private async apply(action: Action, offset: number, bytes: Buffer): Promise<void> {
@@ -152,8 +152,8 @@ class Qcow2Writer implements ImageWriter {
 
   private async readBacking(offset: number, length: number): Promise<Buffer> {
     if (this.backing === null) return Buffer.alloc(length);
-    this.backingImage ??= NbdImage.open(this.backing.path, 'qcow2', ['--read-only']);
-    return (await this.backingImage).read(offset, length);
+    this.backingDisk ??= Qcow2Disk.at(this.backing.path);
+    return this.backingDisk.read({ start: offset, length });
   }
 
   private has(offset: number): boolean {

@@ -1,12 +1,13 @@
 /**
- * Reads where a qcow2 image stores its clusters, as QEMU's docs/interop/qcow2.txt describes it. It decompresses nothing and opens no
- * backing file, and it knows only the features that Falcon's own images use.
+ * Reads one qcow2 image, as QEMU's docs/interop/qcow2.txt describes it. It opens no other file that the image names, and knows only
+ * the features that Falcon's own images use. qcow2-disk.ts reads a chain of them.
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
 import type { Range } from './archive-filter.js';
+import { decompressFrame } from './zstd-frame.js';
 
 /** The offsets of the header's fields. */
 export const field = {
@@ -58,15 +59,17 @@ export class Qcow2Layer {
   readonly clusterBytes: number;
   readonly fileBytes: number;
   readonly l1Range: Range;
-  private readonly path: string;
+  /** For messages. */
+  readonly name: string;
   private readonly salvage: boolean;
   private readonly fd: number;
   private readonly isZstd: boolean;
   private readonly l1: Buffer;
+  private isOpen = true;
 
   /** `salvage`: what cannot be read is zeros. Errors: BACKUP_INVALID, as of all methods. */
-  constructor(path: string, { salvage = false } = {}) {
-    this.path = path;
+  constructor(path: string, { salvage = false, name = path } = {}) {
+    this.name = name;
     this.salvage = salvage;
     this.fd = openSync(path, 'r');
     try {
@@ -112,6 +115,18 @@ export class Qcow2Layer {
     return clusters;
   }
 
+  /** What the disk holds in a cluster that is not of the kind `zero`. */
+  content(cluster: Cluster): Buffer {
+    const stored = this.read(cluster);
+    if (cluster.kind === 'plain') return stored;
+    try {
+      return decompressFrame(stored, this.clusterBytes);
+    } catch (error) {
+      if (this.salvage) return Buffer.alloc(this.clusterBytes);
+      throw this.invalid(`cluster ${cluster.index} cannot be decompressed: ${messageOf(error)}`);
+    }
+  }
+
   /** Beyond the end of the file it reads zeros, as QEMU does. */
   read({ start, length }: Range): Buffer {
     const bytes = Buffer.alloc(length);
@@ -124,8 +139,10 @@ export class Qcow2Layer {
     return bytes;
   }
 
+  /** May be called again. */
   close(): void {
-    closeSync(this.fd);
+    if (this.isOpen) closeSync(this.fd);
+    this.isOpen = false;
   }
 
   private decode(index: number, entry: bigint): Cluster {
@@ -140,7 +157,7 @@ export class Qcow2Layer {
   }
 
   private invalid(why: string): FalconError {
-    return new FalconError('BACKUP_INVALID', `${this.path}: ${why}`);
+    return new FalconError('BACKUP_INVALID', `${this.name}: ${why}`);
   }
 }
 
@@ -157,6 +174,23 @@ function isSupported(header: Buffer): boolean {
     clusterBits <= limits.clusterBitsMax &&
     tableCount({ bytes, clusterBytes: 2 ** clusterBits }) * qcow2.entryBytes <= limits.l1Bytes
   );
+}
+
+/** As the header of a qcow2 image names it; null: it names none, or there is no such image. */
+export function backingOf(image: string | null): string | null {
+  if (image === null) return null;
+  const cluster = Buffer.alloc(64 * 1024);
+  const file = openSync(image, 'r');
+  try {
+    readSync(file, cluster, 0, cluster.length, 0);
+  } finally {
+    closeSync(file);
+  }
+  const [offset, length] = [
+    Number(cluster.readBigUInt64BE(field.backingOffset)),
+    cluster.readUInt32BE(field.backingLength),
+  ];
+  return offset === 0 ? null : cluster.subarray(offset, offset + length).toString();
 }
 
 export interface Geometry {

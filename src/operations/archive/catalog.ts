@@ -3,6 +3,7 @@ import { lstatSync, readdirSync } from 'node:fs';
 import type { Stats } from 'node:fs';
 import { join } from 'node:path';
 
+import { backingOf } from '../../adapters/snapshot/qcow2-layer.js';
 import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -12,7 +13,7 @@ import type { ExpectedFile } from './archive-files.js';
 import { deriveTimings } from './derived-timing.js';
 import { damagedSuffix, expiredSuffix, labelInfix, readChecks } from './point-records.js';
 import type { Check, Checks } from './point-records.js';
-import { awaitedBy, backingOf, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
+import { awaitedBy, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
 import type { PointChoice } from './points.js';
 import type { Layer } from './prune-plan.js';
 import { isOwnPoint, ownerOf } from './repository-directory.js';

@@ -5,6 +5,8 @@ import { basename } from 'node:path';
 
 import type { Range } from '../../adapters/snapshot/archive-filter.js';
 import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
+import type { ChainImage, ImageGuard } from '../../adapters/snapshot/qcow2-disk.js';
+import { field, Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
 import { FalconError } from '../../lib/errors.js';
 import { checksumFault, sizeFault } from './archive-files.js';
 import type { PointFile } from './catalog.js';
@@ -15,7 +17,7 @@ import { unrecordedWarning } from './point-records.js';
 import type { Check } from './point-records.js';
 import type { Context } from './verifier.js';
 
-export class CheckedFile {
+export class CheckedFile implements ImageGuard {
   readonly file: PointFile;
   /** Leads to the open file. */
   readonly source: string;
@@ -72,4 +74,20 @@ export class CheckedFile {
     if (hasItsName && !markDamaged([path])) this.context.warn(unrecordedWarning(path));
     throw new FalconError('BACKUP_INVALID', checksumFault(this.file));
   }
+}
+
+/** An image of which only what is read gets verified. */
+export function checkedImage(file: CheckedFile): ChainImage {
+  const open = async (): Promise<Qcow2Layer> => {
+    await file.verify({ start: 0, length: field.end });
+    const layer = new Qcow2Layer(file.source, { name: file.file.path });
+    try {
+      await file.verify(layer.l1Range);
+      return layer;
+    } catch (error) {
+      layer.close();
+      throw error;
+    }
+  };
+  return { open, guard: file };
 }

@@ -2,25 +2,12 @@
  * The files of a backup in a directory that another user may change at any moment. Each is opened once, and never through a
  * symbolic link. Readers, child processes included, get a path below /proc that leads to the open file.
  */
-import {
-  closeSync,
-  constants,
-  fstatSync,
-  mkdtempSync,
-  openSync,
-  readSync,
-  realpathSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { closeSync, constants, fstatSync, openSync, realpathSync } from 'node:fs';
 import type { Stats } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
-import type { ImageFormat } from '../../api/archive/manifest.js';
-import type { ImageFile } from '../../import/qemu-image.js';
+import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
-import { sectorBytes } from '../../lib/file-kinds.js';
 
 interface OpenFile {
   readonly fd: number;
@@ -29,19 +16,10 @@ interface OpenFile {
 
 const { O_RDONLY, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_NOCTTY } = constants;
 
-/** Fields of a qcow2 header, from QEMU's docs/interop/qcow2.txt. */
-const qcow2 = {
-  versionAt: 4,
-  backingAt: 8,
-  backingEnd: 20,
-  incompatibleFeaturesAt: 72,
-  externalDataFile: 4n,
-} as const;
-
 export class OpenedArchive {
   private readonly directory: number;
   private readonly files = new Map<string, OpenFile>();
-  private scratch: string | null = null;
+  private readonly layers = new Map<string, Qcow2Layer>();
 
   /** Errors: BACKUP_INVALID. */
   constructor(directory: string) {
@@ -63,33 +41,9 @@ export class OpenedArchive {
     return join(pathOf(this.directory), basename(path));
   }
 
-  /**
-   * A located disk image, for qemu-img. A qcow2 header can name other files, and could be rewritten after it was checked. So
-   * qemu-img reads a private copy of the first sector, which a VMDK descriptor joins to the rest. Errors: BACKUP_INVALID.
-   */
-  image(path: string, format: ImageFormat): ImageFile {
-    const { fd, status } = this.files.get(path)!;
-    if (format === 'raw') return { path: pathOf(fd), label: path, format };
-    const header = Buffer.alloc(sectorBytes);
-    readSync(fd, header, 0, sectorBytes, 0);
-    if (hasDataFile(header))
-      throw new FalconError('BACKUP_INVALID', `${path} is not a self-contained image: it has a data file`);
-    // The caller gives the backing file. QEMU refuses one within a VMDK while the header names another.
-    header.fill(0, qcow2.backingAt, qcow2.backingEnd);
-    this.scratch ??= mkdtempSync(join(tmpdir(), 'falcon-restore-'));
-    const descriptor = join(this.scratch, `${fd}.vmdk`);
-    const lines = [
-      '# Disk DescriptorFile',
-      'version=1',
-      'CID=0',
-      'parentCID=ffffffff',
-      'createType="monolithicFlat"',
-      `RW 1 FLAT "${fd}.header" 0`,
-      `RW ${Math.ceil(status.size / sectorBytes) - 1} FLAT "${pathOf(fd)}" 1`,
-    ];
-    writeFileSync(join(this.scratch, `${fd}.header`), header, { flag: 'wx' });
-    writeFileSync(descriptor, `${lines.join('\n')}\n`);
-    return { path: descriptor, label: path, format, container: 'vmdk' };
+  /** A located qcow2 image. Its header is read once, since it could be rewritten after it was checked. Errors: BACKUP_INVALID. */
+  layer(path: string): Qcow2Layer {
+    return this.layers.getOrInsertComputed(path, () => new Qcow2Layer(this.locate(path)!, { name: path }));
   }
 
   /** Errors: BACKUP_INVALID if a file was written since it was opened. */
@@ -102,9 +56,9 @@ export class OpenedArchive {
   }
 
   close(): void {
+    for (const layer of this.layers.values()) layer.close();
     for (const { fd } of this.files.values()) closeSync(fd);
     closeSync(this.directory);
-    if (this.scratch !== null) rmSync(this.scratch, { recursive: true, force: true });
   }
 
   private open(path: string): OpenFile | null {
@@ -130,9 +84,4 @@ export class OpenedArchive {
 
 function pathOf(fd: number): string {
   return `${realpathSync('/proc/self')}/fd/${fd}`;
-}
-
-function hasDataFile(header: Buffer): boolean {
-  const features = header.readBigUInt64BE(qcow2.incompatibleFeaturesAt);
-  return header.readUInt32BE(qcow2.versionAt) > 2 && (features & qcow2.externalDataFile) !== 0n;
 }

@@ -3,10 +3,10 @@
  * whose backing file is the same disk of an earlier point.
  */
 import { createHash } from 'node:crypto';
-import { closeSync, lstatSync, openSync, readFileSync, readSync } from 'node:fs';
+import { lstatSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { field } from '../../adapters/snapshot/qcow2-layer.js';
+import { backingOf } from '../../adapters/snapshot/qcow2-layer.js';
 import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
@@ -126,21 +126,4 @@ export function chainOf(file: string, first: ManifestFile, locate = byName): Exp
   );
   if (awaited.length > 0) throw new FalconError('BACKUP_INVALID', trimmedText(`${file}${suffix}`));
   return [...chain].map(([point, one]) => ({ ...one, path: `${point}${suffix}` }));
-}
-
-/** As the header of a qcow2 image names it; null: it names none, or there is no such image. */
-export function backingOf(image: string | null): string | null {
-  if (image === null) return null;
-  const cluster = Buffer.alloc(64 * 1024);
-  const file = openSync(image, 'r');
-  try {
-    readSync(file, cluster, 0, cluster.length, 0);
-  } finally {
-    closeSync(file);
-  }
-  const [offset, length] = [
-    Number(cluster.readBigUInt64BE(field.backingOffset)),
-    cluster.readUInt32BE(field.backingLength),
-  ];
-  return offset === 0 ? null : cluster.subarray(offset, offset + length).toString();
 }

@@ -1,17 +1,18 @@
 /** A backup that was verified for a restore. */
-import { rmSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { basename, dirname, resolve } from 'node:path';
 
-import { mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
 import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
-import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
+import { Qcow2Disk } from '../../adapters/snapshot/qcow2-disk.js';
+import { backingOf } from '../../adapters/snapshot/qcow2-layer.js';
+import { differingPieces } from '../../adapters/snapshot/page-delta.js';
+import { chunksOf } from '../../adapters/snapshot/ranges.js';
 import type { BackupManifest, BackupPart, ImageFormat } from '../../api/archive/manifest.js';
 import { Progress } from '../../import/progress.js';
-import { convertImage, imageInfo } from '../../import/qemu-image.js';
-import type { ImageFile } from '../../import/qemu-image.js';
-import { bounds } from '../../lib/bounds.js';
+import { convertImage } from '../../import/qemu-image.js';
 import { mebibyte } from '../../lib/disks.js';
-import { FalconError } from '../../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
@@ -21,7 +22,7 @@ import { markDamaged } from './damage-markers.js';
 import { digestsOf, unlessUnreadable } from './digests.js';
 import type { OpenedArchive } from './opened-archive.js';
 import { unrecordedWarning } from './point-records.js';
-import { backingOf, chainOf, manifestOf, pointOfName } from './points.js';
+import { chainOf, manifestOf, pointOfName } from './points.js';
 import { bytesOf } from './prune-plan.js';
 import { Work } from './work.js';
 
@@ -42,11 +43,11 @@ export interface RestoreSource {
   readonly manifest: BackupManifest;
   /** Where to read a part that is no disk; null: it is lost. It may be fetched to `scratch`, which the caller removes. */
   locate(part: BackupPart, scratch: string): string | null | Promise<string>;
-  /** As a sparse raw file. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
+  /** As a sparse raw file. Errors: BACKUP_INVALID, IMAGE_UNUSABLE, INTERRUPTED. */
   writeDisk(index: number, target: DiskTarget): Promise<void>;
 }
 
-/** Reads all of it. Errors: BACKUP_INVALID, IMAGE_UNUSABLE, INTERRUPTED. */
+/** Reads all of it. Errors: BACKUP_INVALID, INTERRUPTED. */
 export async function verifiedSource(reader: Reader): Promise<RestoreSource> {
   const { file, opened, output } = reader;
   const manifest = manifestOf(file, opened.locate);
@@ -57,16 +58,20 @@ export async function verifiedSource(reader: Reader): Promise<RestoreSource> {
   if (faults.length > 0) throw new FalconError('BACKUP_INVALID', faults[0]);
   for (const one of files) if (!(await isIntact(reader, one, advance))) faults.push(checksumFault(one));
   if (faults.length > 0) throw new FalconError('BACKUP_INVALID', faults.join('; '));
-  const disks: ImageFile[][] = [];
   for (const [index, { sizeMiB }] of manifest.vm.disks.entries())
-    disks.push(await checkedImages(reader, chains[index]!, manifest.format, sizeMiB * mebibyte));
+    requireChain(reader, chains[index]!, manifest.format, sizeMiB * mebibyte);
   output.out(
     `the backup of ${manifest.cluster} from ${manifest.createdAt} is intact (${files.length + 1} files)`,
   );
   return {
     manifest,
     locate: ({ suffix }) => opened.locate(`${file}${suffix}`),
-    writeDisk: (index, target) => writeChain(reader, disks[index]!, target),
+    writeDisk(index, target) {
+      const chain = chains[index]!;
+      if (manifest.format === 'raw') return writeRaw(reader, opened.locate(chain[0]!.path)!, target);
+      const images = chain.map(({ path }) => ({ open: () => opened.layer(path) }));
+      return writeQcow2(reader, new Qcow2Disk(images), target);
+    },
   };
 }
 
@@ -92,49 +97,57 @@ export async function isIntact(
 }
 
 /**
- * With the backing files that the manifests name; no image may name another. The format is never guessed: a guest decides
- * what its raw disk looks like. Errors: BACKUP_INVALID, IMAGE_UNUSABLE.
+ * Each image must name the backing file that its manifest does. The format is never guessed: a guest decides what its raw
+ * disk looks like. Errors: BACKUP_INVALID.
  */
-async function checkedImages(
-  { file, opened, output, interrupt }: Reader,
+function requireChain(
+  { file, opened }: Reader,
   chain: readonly ExpectedFile[],
   format: ImageFormat,
   bytes: number,
-): Promise<ImageFile[]> {
-  const images = chain.map(({ path }) => opened.image(path, format));
-  const info = await imageInfo(images[0]!, new Progress(output, interrupt));
-  for (const [depth, { path }] of chain.entries()) {
-    const named = format === 'raw' ? null : backingOf(opened.locate(path));
+): void {
+  for (const [depth, image] of chain.entries()) {
+    const layer = format === 'raw' ? null : opened.layer(image.path);
+    const named = layer && backingOf(opened.locate(image.path));
     const backing = chain[depth + 1]?.path ?? null;
-    if ((named && resolve(dirname(file), named)) === backing && info.bytes === bytes) continue;
+    const hasSize = depth > 0 || (layer ?? image).bytes === bytes;
+    if ((named && resolve(dirname(file), named)) === backing && hasSize) continue;
     const kind = backing === null ? 'a self-contained image' : `an overlay of ${backing}`;
-    throw new FalconError('BACKUP_INVALID', `${path} is not ${kind} of ${bytes} bytes`);
+    throw new FalconError('BACKUP_INVALID', `${image.path} is not ${kind} of ${bytes} bytes`);
   }
-  return images;
 }
 
-/** Earlier releases made chains that are too long for qemu-img. Their overlays are first merged, beside the target. */
-async function writeChain(reader: Reader, images: readonly ImageFile[], target: DiskTarget): Promise<void> {
-  const progress = new Progress(reader.output, reader.interrupt);
-  if (images.length <= bounds.backupChainMax)
-    return convertImage(
-      images.reduceRight((backing, image) => ({ ...image, backing })),
-      target,
-      progress,
-    );
-  const [backing, path] = [images.at(-1)!, `${target.path}.merged`];
-  const overlays = images.slice(0, -1).map(({ label }) => reader.opened.locate(label)!);
+/** `salvage`: what cannot be read is zeros. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
+export function writeRaw(
+  { file, output, interrupt }: Reader,
+  path: string,
+  target: DiskTarget,
+  options: { readonly salvage?: boolean } = {},
+): Promise<void> {
+  return convertImage({ path, label: file, format: 'raw' }, target, new Progress(output, interrupt), options);
+}
+
+/** Writes a sparse raw file, fsyncs it, and closes `disk`. Errors: BACKUP_INVALID, IMAGE_UNUSABLE, INTERRUPTED. */
+export async function writeQcow2(reader: Reader, disk: Qcow2Disk, target: DiskTarget): Promise<void> {
+  const zeros = Buffer.alloc(mebibyte);
   try {
-    await withLayers(overlays, (layers) => {
-      const layout = {
-        bytes: target.bytes,
-        clusterBytes: layers[0]!.clusterBytes,
-        backing: '',
-      };
-      return mergeLayers(layers, path, layout, stepOf(reader, `merging ${layers.length} overlays`));
-    });
-    await convertImage({ path, label: images[0]!.label, format: 'qcow2', backing }, target, progress);
+    await using handle = await open(target.path, 'w', 0o600);
+    await handle.truncate(target.bytes);
+    const ranges = await disk.dataRanges([{ start: 0, length: target.bytes }]);
+    const total = ranges.reduce((sum, { length }) => sum + length, 0);
+    const advance = stepOf(reader, `copying ${reader.file}`, total);
+    for (const chunk of ranges.values().flatMap((range) => chunksOf(range, zeros.length))) {
+      const pieces = differingPieces(chunk.start, await disk.read(chunk), zeros.subarray(0, chunk.length));
+      for (const { start, length, data } of pieces)
+        for (let done = 0; data !== null && done < length;)
+          done += (await handle.write(data, done, length - done, start + done)).bytesWritten;
+      await advance(chunk.length);
+    }
+    await new Progress(reader.output, reader.interrupt).during(`syncing ${target.path}`, handle.sync());
+  } catch (error) {
+    if (error instanceof FalconError) throw error;
+    throw new FalconError('IMAGE_UNUSABLE', `copying ${reader.file}: ${messageOf(error)}`, { cause: error });
   } finally {
-    rmSync(path, { force: true });
+    disk.close();
   }
 }

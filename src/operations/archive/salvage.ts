@@ -1,17 +1,16 @@
 /** What can be restored of a damaged backup. Every byte that may differ from what was backed up is reported as doubtful. */
-import { readdirSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { readdirSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { clusterBytes } from '../../adapters/snapshot/archive-filter.js';
 import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { appendRange, doubtfulRanges, mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
+import { appendRange, doubtfulRanges } from '../../adapters/snapshot/qcow2-chain.js';
 import type { DamagedLayer } from '../../adapters/snapshot/qcow2-chain.js';
-import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
+import { Qcow2Disk } from '../../adapters/snapshot/qcow2-disk.js';
+import { backingOf, Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
 import type { Geometry } from '../../adapters/snapshot/qcow2-layer.js';
 import { partsOf } from '../../api/archive/manifest.js';
 import type { BackupManifest, BackupPart, ManifestFile } from '../../api/archive/manifest.js';
-import { Progress } from '../../import/progress.js';
-import { convertImage } from '../../import/qemu-image.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { orNull } from '../../lib/optional-file.js';
@@ -20,8 +19,8 @@ import { checksumFault } from './archive-files.js';
 import type { ExpectedFile } from './archive-files.js';
 import { partDigest, partRanges, unlessUnreadable } from './digests.js';
 import { readChecks } from './point-records.js';
-import { backingOf, manifestOf, pointOfName } from './points.js';
-import { isIntact, sizeFaultAt, stepOf } from './restore-source.js';
+import { manifestOf, pointOfName } from './points.js';
+import { isIntact, sizeFaultAt, stepOf, writeQcow2, writeRaw } from './restore-source.js';
 import type { DiskTarget, Reader, RestoreSource } from './restore-source.js';
 
 export interface Doubt {
@@ -123,12 +122,11 @@ class Salvage implements SalvagedSource {
       writeFileSync(target.path, '', { mode: 0o600 });
       truncateSync(target.path, target.bytes);
     } else {
-      await this.convert(source, 'raw', target);
+      await writeRaw(this.reader, source, target, { salvage: true });
     }
     return damaged.map(({ start, length }) => ({ start, length: Math.min(length, target.bytes - start) }));
   }
 
-  /** qemu-img refuses damaged metadata, so it reads a merged copy. */
   private async writeQcow2(images: readonly Examined[], target: DiskTarget): Promise<Range[]> {
     const opened = images.map(({ source }) =>
       source === null ? null : orNull(() => new Qcow2Layer(source, { salvage: true })),
@@ -139,28 +137,14 @@ class Salvage implements SalvagedSource {
       layer: layer?.clusterBytes === disk.clusterBytes ? layer : null,
       damaged: images[depth]!.damaged,
     }));
-    const merged = `${target.path}.merged`;
     try {
-      const advance = stepOf(this.reader, 'salvaging');
-      await mergeLayers(
-        chain.flatMap(({ layer }) => layer ?? []),
-        merged,
-        { ...disk, backing: null },
-        advance,
-      );
-      await this.convert(merged, 'qcow2', target);
-      return await doubtfulRanges(chain, disk, advance);
+      const readable = chain.flatMap(({ layer }) => (layer === null ? [] : { open: () => layer }));
+      const doubtful = await doubtfulRanges(chain, disk, stepOf(this.reader, 'salvaging'));
+      await writeQcow2(this.reader, new Qcow2Disk(readable), target);
+      return doubtful;
     } finally {
       for (const layer of opened) layer?.close();
-      rmSync(merged, { force: true });
     }
-  }
-
-  private convert(path: string, format: 'raw' | 'qcow2', target: DiskTarget): Promise<void> {
-    const { file, output, interrupt } = this.reader;
-    return convertImage({ path, label: file, format }, target, new Progress(output, interrupt), {
-      salvage: true,
-    });
   }
 
   /** Without a manifest it follows the image's header, and without both it assumes the previous point. */

@@ -5,9 +5,9 @@
 import { open } from 'node:fs/promises';
 
 import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { requireBackupTools } from '../../adapters/snapshot/archive-tool.js';
 import { differingPieces } from '../../adapters/snapshot/page-delta.js';
 import type { Piece } from '../../adapters/snapshot/page-delta.js';
+import { Qcow2Disk } from '../../adapters/snapshot/qcow2-disk.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { FalconError } from '../../lib/errors.js';
@@ -15,8 +15,7 @@ import type { Interrupt } from '../../lib/interrupt.js';
 import { Serial } from '../../lib/serial.js';
 import { Catalog } from './catalog.js';
 import type { Point, PointFile } from './catalog.js';
-import { CheckedDisk } from './checked-disk.js';
-import { CheckedFile } from './checked-file.js';
+import { CheckedFile, checkedImage } from './checked-file.js';
 import { OpenedArchive } from './opened-archive.js';
 import { sizeOfFile } from './point-reader.js';
 import type { PointSource } from './point-reader.js';
@@ -30,21 +29,20 @@ export class StoredPoint implements PointSource {
   readonly label: string | null;
   readonly manifest: BackupManifest;
   private readonly opened: OpenedArchive;
-  private readonly disks: readonly CheckedDisk[];
+  private readonly disks: readonly Qcow2Disk[];
   /** Those beside the disks. */
   private readonly files: readonly CheckedFile[];
   private readonly diskHistory: DiskHistory | null;
   private readonly calls = new Serial();
   private isClosed = false;
 
-  /** Errors: BACKUP_INVALID, BACKUP_REFUSED, USAGE, INTERRUPTED. */
+  /** Errors: BACKUP_INVALID, USAGE, INTERRUPTED. */
   static open(
     directory: string,
     choice: PointChoice | undefined,
     context: Context,
     interrupt: Interrupt,
   ): Promise<StoredPoint> {
-    requireBackupTools();
     return whileUnpruned(directory, interrupt, () => {
       const catalog = new Catalog(directory);
       const point = catalog.choose(choice);
@@ -66,7 +64,9 @@ export class StoredPoint implements PointSource {
     this.label = point.label;
     this.manifest = point.manifest!;
     this.opened = opened;
-    this.disks = point.disks.map((disk) => new CheckedDisk(catalog.withBacking([disk]).map(checked), opened));
+    this.disks = point.disks.map(
+      (disk) => new Qcow2Disk(catalog.withBacking([disk]).map(checked).map(checkedImage)),
+    );
     this.files = point.files.slice(point.disks.length).map(checked);
     try {
       this.diskHistory = historyOf(point.file, this.manifest);
