@@ -19,6 +19,7 @@ export async function joinPeers({
   shapes,
   log,
   logger,
+  snapshots,
 }: Parts): Promise<Bootstrap> {
   const { config, cluster, node, memory, safety } = stored;
   const isBusy = (peer: number): boolean => engine.vm.isResyncingWith(peer);
@@ -51,6 +52,7 @@ export async function joinPeers({
       set: (member) => members.dialled(member),
     },
     takeStream: (fd, head) => log.replica.takeStream(fd, head),
+    takeSnapshotLink: (socket, head) => snapshots.serve(socket, head),
     onUrgent: (peer, message) => engine.onUrgent(peer, message),
     onGuestShown: (peer, guest) => engine.vm.roster.onGuestShown(peer, guest),
     onPeerUp: (peer, connection, descriptor, route) => {

@@ -38,6 +38,7 @@ import { SideJob } from '../lib/side-job.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
 import { ArchiveScheduler } from './archive/scheduler.js';
+import { SnapshotExchange } from './archive/snapshot-exchange.js';
 import { clusterEvent } from './observe/cluster-events.js';
 import { engineSettings } from './setup/engine-settings.js';
 import { FleetMember } from './fleet.js';
@@ -52,6 +53,7 @@ import { nsPerMs } from './setup/native-options.js';
 import { Notifier } from './observe/notifier.js';
 import { withSafety } from './admin/requests.js';
 import { Journal } from './observe/journal.js';
+import { peerPaths } from './peer-paths.js';
 import { Placement } from './placement.js';
 import { Recorder } from './observe/recorder.js';
 import { sessionFiles } from './setup/session-files.js';
@@ -86,6 +88,7 @@ export class Parts {
   readonly placement: Placement | null;
   readonly scheduler: ArchiveScheduler;
   readonly usage: UsageSampler;
+  readonly snapshots: SnapshotExchange;
   readonly tally = new Tally();
   readonly departure: DepartureDriver;
   /** null until the peers are joined. */
@@ -173,6 +176,7 @@ export class Parts {
       isVm: () => this.engine.vm.hasConsole,
       taps: () => cardsOf(running.current.vm).map(({ tap }) => tap),
     });
+    this.snapshots = this.makeSnapshotExchange();
     this.placement = this.makePlacement();
     this.scheduler = this.makeScheduler();
   }
@@ -337,6 +341,17 @@ export class Parts {
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
     const notify = (event: EventRecord): void => this.notifier.notify(event);
     return new ArchiveScheduler({ engine, recorder, notify, spoken, warn, ...own });
+  }
+
+  private makeSnapshotExchange(): SnapshotExchange {
+    const { cluster, config, node } = this.stored;
+    return new SnapshotExchange({
+      ...{ directory: cluster.directory, cluster: config.cluster, isServer: node.vm, warn: this.warn },
+      secrets: () => this.bootstrap?.secrets ?? [cluster.secret],
+      // Replicas on one machine share one copy.
+      peers: () =>
+        node.ssh === null ? [] : peerPaths(this.members, this.engine).filter(({ isReached }) => isReached),
+    });
   }
 
   private makePlacement(): Placement | null {

@@ -2,10 +2,9 @@
 import { guestIdentity } from '../api/host/guest-identity.js';
 import { bounds } from '../lib/bounds.js';
 import type { SideJob } from '../lib/side-job.js';
-import { pathsBetween } from '../paths/pairs.js';
 import type { Beacon } from './beacon/beacon.js';
-import type { Instruction } from './beacon/instruction.js';
 import type { Parts } from './parts.js';
+import { peerPaths } from './peer-paths.js';
 
 export function showGuest(job: SideJob, parts: Parts, beacon: Beacon): void {
   const { qemu } = parts.vm;
@@ -27,7 +26,9 @@ export function showGuest(job: SideJob, parts: Parts, beacon: Beacon): void {
         isKept && pid !== null
           ? { pid, identity, signal: { node: index, name, incarnation, ...shown } }
           : null,
-      destinations: destinationsOf(parts),
+      destinations: peerPaths(parts.members, parts.engine).flatMap(({ paths, isReached }) =>
+        paths.map((path) => ({ ...path, isReached })),
+      ),
     });
   };
   // The mark may still change while the replica stops, after this job.
@@ -38,21 +39,4 @@ export function showGuest(job: SideJob, parts: Parts, beacon: Beacon): void {
   });
   job.every(bounds.beaconMs, instruct);
   instruct();
-}
-
-function destinationsOf({ members, engine }: Parts): Instruction['destinations'] {
-  const self = members.all.find(({ index }) => index === members.self.index) ?? members.self;
-  return members.all
-    .filter((peer) => peer !== self)
-    .flatMap((peer) => {
-      const paths = pathsBetween(self, peer);
-      const isReached = engine.vm.roster.isReachable(peer.index);
-      // As for the control connection, routing chooses the source address of a pair's only path.
-      return paths.map(({ from, to }) => ({
-        from: paths.length > 1 ? from : null,
-        to,
-        port: peer.port,
-        isReached,
-      }));
-    });
 }

@@ -39,9 +39,30 @@ export function fitsDays(everyMs: number): boolean {
   return dayMs % everyMs === 0 || everyMs % dayMs === 0;
 }
 
+/** The repository of an earlier schedule. Its points stay on the VM's list. */
+export interface FormerRepository extends Pick<Schedule, 'target' | 'repository'> {
+  /** When that schedule ended. */
+  readonly until: number;
+}
+
+/** The former repositories, oldest first, once `next` has replaced the schedule. One that was only moved is not among them. */
+export function formerAfter(
+  before: ScheduleOrder | undefined,
+  next: Schedule | null,
+  now: number,
+): FormerRepository[] {
+  const { schedule = null, former = [] } = before ?? {};
+  const ended =
+    schedule === null ? [] : [{ target: schedule.target, repository: schedule.repository, until: now }];
+  return [...former, ...ended]
+    .filter(({ target, repository }) => target !== next?.target && repository !== next?.repository)
+    .slice(-bounds.formerRepositoriesMax);
+}
+
 export interface ScheduleOrder extends Ordered, DiskDifferences {
   /** null: scheduled backups are off. */
   readonly schedule: Schedule | null;
+  readonly former?: readonly FormerRepository[];
   /** When backups to this repository began. */
   readonly since: number;
   /**
@@ -143,6 +164,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     view,
     count,
     since,
+    former = [],
     schedule,
     diskDamageAt = 0,
     disksDiffer = false,
@@ -167,8 +189,15 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     areCounts(diskGroups) &&
     areTimes([since, diskDamageAt]) &&
     areCounts([view, count]) &&
+    Array.isArray(former) &&
+    former.every(isFormerRepository) &&
     (schedule === null || isSchedule)
   );
+}
+
+function isFormerRepository(value: unknown): boolean {
+  const { target, repository, until } = (value ?? {}) as Record<keyof FormerRepository, unknown>;
+  return areTexts([target, repository]) && areTimes([until]);
 }
 
 export function isArchiveRun(value: unknown): value is ArchiveRun {

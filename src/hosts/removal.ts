@@ -5,6 +5,7 @@
 import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
+import { snapshotsIn } from '../api/archive/snapshot-paths.js';
 import {
   bootDirectory,
   diskPlaces,
@@ -14,6 +15,8 @@ import {
 } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { renameAside } from '../lib/rename-aside.js';
+import { hostedClusters } from './unit.js';
 
 /** What replicas of any release make in their directory. */
 const replicaFiles = [
@@ -41,6 +44,7 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
       const path = join(directory, name);
       const isNode = config.nodes.some((node) => name.replace(/\.replaced-\d+$/, '') === node.name);
       if (isNode || isClusterFile(directory, path)) removal.remove(path);
+      else if (path === snapshotsIn(directory)) removal.keepSnapshots(path);
       else if (name !== 'falcon.json') removal.kept.add(path);
     }
     rmSync(join(directory, 'falcon.json'), { force: true });
@@ -130,6 +134,18 @@ class Removal {
       else this.kept.add(path);
     }
     removeIfEmpty(folder);
+  }
+
+  /** On a host they leave the cluster's directory, which a later VM of the same name needs. A witness has only their index. */
+  keepSnapshots(repository: string): void {
+    const names = lstatSync(repository).isDirectory() ? readdirSync(repository) : null;
+    if (names?.every((name) => /^\.(falcon-index\.json|index-lock)$/.test(name)) === true)
+      return rmSync(repository, { recursive: true });
+    const isHosted =
+      dirname(this.directory) === hostedClusters &&
+      lstatSync(repository).dev === lstatSync(hostedClusters).dev;
+    const aside = join(hostedClusters, `.${basename(this.directory)}.snapshots`);
+    this.kept.add(isHosted ? renameAside(repository, aside) : repository);
   }
 
   private isForeign(path: string): boolean {

@@ -250,6 +250,18 @@ export const defaultBounds = {
   diskUpdateMinBytesPerMs: 1024,
   /** A snapshot into the VM's own directory is aborted when less is free there. */
   ownRepositoryReserveBytes: 512 * 1024 * 1024,
+  /** How often a daemon looks whether its snapshots or its peers have changed. */
+  snapshotLookMs: 2_000,
+  /** An exchange of snapshots that has failed is repeated after this time, which doubles up to the next. */
+  snapshotRetryMs: 10_000,
+  snapshotSyncEveryMs: 3_600_000,
+  /** It includes the start of the peer's process. */
+  snapshotHandshakeMs: 30_000,
+  snapshotIndexWaitMs: 30_000,
+  /** How soon a copy tries a repository again to which another backup was writing. */
+  snapshotBusyMs: 2_000,
+  /** The cluster record keeps so many repositories of earlier schedules. */
+  formerRepositoriesMax: 32,
   /** A snapshot or a revert waits so long for a scheduled backup that is running. */
   scheduledBackupWaitMs: 600_000,
   /** How often a standby looks for a new point, and how soon it repeats an update that has failed. */

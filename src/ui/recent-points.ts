@@ -1,24 +1,28 @@
 /** The backup points of a VM, as last listed. A listing may need ssh or a slow mount, so requests share it, and do not wait for long. */
 import { execFile } from 'node:child_process';
-import { existsSync } from 'node:fs';
 
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
-import { ownRepository } from '../operations/archive/snapshot.js';
 import { falconProgram, printedError } from './run-falcon.js';
 import { backupPoint } from './schemas.js';
 import type { PointsView, PointView } from './schemas.js';
 
+export interface PointListing {
+  /** The oldest first. */
+  readonly all: readonly PointView[];
+  readonly unread: string[];
+}
+
 export class RecentPoints {
-  private readonly list: () => Promise<readonly PointView[]>;
+  private readonly list: () => Promise<PointListing>;
   private readonly now: () => number;
-  private result: Omit<PointsView, 'now'> = { points: null, total: 0, error: null };
+  private result: Omit<PointsView, 'now'> = { points: null, total: 0, unread: [], error: null };
   private listing: Promise<void> | null = null;
   private listed: { readonly at: number; readonly version: string } | null = null;
 
   /** `now`: monotonic milliseconds. */
-  constructor(list: () => Promise<readonly PointView[]>, now: () => number) {
+  constructor(list: () => Promise<PointListing>, now: () => number) {
     this.list = list;
     this.now = now;
   }
@@ -33,41 +37,33 @@ export class RecentPoints {
 
   private async refresh(version: string): Promise<void> {
     try {
-      const all = await this.list();
-      this.result = { points: all.slice(-bounds.uiBackupPointsKept), total: all.length, error: null };
+      const { all, unread } = await this.list();
+      this.result = { points: all.slice(-bounds.uiBackupPointsKept), total: all.length, unread, error: null };
     } catch (error) {
       const { code, message } = asFalconError(error);
       const hasNoSchedule = code === 'USAGE' || code === 'DAEMON_UNREACHABLE';
-      this.result = { points: null, total: 0, error: hasNoSchedule ? null : { code, message } };
+      this.result = { points: null, total: 0, unread: [], error: hasNoSchedule ? null : { code, message } };
     }
     this.listed = { at: this.now(), version };
   }
 }
 
-/** Those of the schedule, and the snapshots from before it, oldest first. Errors: as for `listRepository`. */
-export async function listPointsOf(cluster: OpenCluster): Promise<PointView[]> {
-  const own = ownRepository(cluster).target.directory;
-  const listings = await Promise.all(
-    [cluster.directory, ...(existsSync(own) ? [own] : [])].map(listRepository),
-  );
-  const byName = new Map(listings.flat().map((point) => [point.name, point]));
-  return [...byName.values()].sort((a, b) => a.at.localeCompare(b.at));
-}
-
 /** In a process of its own, because a dead mount blocks whoever reads it. Errors: those of `falcon points list`, BACKUP_FAILED. */
-async function listRepository(directory: string): Promise<PointView[]> {
+export async function listPointsOf({ directory }: OpenCluster): Promise<PointListing> {
   const args = [falconProgram, 'points', 'list', directory, '--json'];
   const limits = {
     timeout: bounds.uiBackupListMs,
     killSignal: 'SIGKILL',
     maxBuffer: bounds.uiBackupListMaxBytes,
   } as const;
-  const json = await new Promise<string>((resolve, reject) => {
+  const [json, errors] = await new Promise<[string, string]>((resolve, reject) => {
     execFile(process.execPath, args, limits, (error, out, errors) => {
-      if (error === null) return resolve(out);
+      // It also fails after it has listed what it could read.
+      if (error === null || out.endsWith(']\n')) return resolve([out, errors]);
       const why = error.killed === true ? 'the repository does not respond' : error.message;
       reject(printedError(errors) ?? new FalconError('BACKUP_FAILED', why));
     });
   });
-  return backupPoint.array().parse(JSON.parse(json));
+  const unread = [...errors.matchAll(/^(?:warning|falcon: [A-Z_]+): (.*)$/gm)].map(([, why]) => why!);
+  return { all: backupPoint.array().parse(JSON.parse(json)), unread };
 }

@@ -210,6 +210,7 @@ export const backupPoint = z.object({
     .nullable()
     .describe('The least recent verification among its files. null if one has had none.'),
   crashReason: z.string().nullable().describe('Why it is only crash-consistent despite a guest agent.'),
+  storedIn: z.array(z.string()).describe('The members or repositories that have it.'),
   problem: z.string().nullable().describe('Why it cannot be restored.'),
 });
 
@@ -222,6 +223,7 @@ export const backupPoints = z.object({
       `The newest ${bounds.uiBackupPointsKept}, oldest first. null without a known schedule, or without a listing.`,
     ),
   total: count,
+  unread: z.array(z.string()).describe('For each repository or server that could not be read, why.'),
   error: problem.nullable().describe('Why the last listing has failed.'),
 });
 

@@ -197,7 +197,7 @@ const steps: Record<string, Step> = {
     const stray = variable.replace('Falcon', 'Stray');
     t.match(
       await site.on('h1', 'falcon snapshot shop before-upgrade'),
-      /^before-upgrade adds .* to \/\S+\/snapshots/m,
+      /^before-upgrade adds .* to \/\S+\/snapshots on h1 and h2/m,
     );
     await expectSameBoot(t, site);
     t.match(await site.on('h3', 'falcon health shop'), /^PROTECTED/);
@@ -218,8 +218,6 @@ const steps: Record<string, Step> = {
     await site.on('h1', 'falcon transfer-leader shop');
     await expectStored(t, site);
     await site.awaitProtection();
-    // They would outlast unprotect, and the restore needs the directory.
-    await site.on('h1', 'rm -r /root/shop/snapshots');
   },
 
   async unprotect(t, site) {

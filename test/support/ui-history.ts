@@ -17,7 +17,14 @@ const pointAt = (at: string, more: Partial<PointView>): PointView => ({
     kind: 'incremental',
     consistency: 'file-system',
   },
-  ...{ bytes: 3e8, verifiedAt: null, crashReason: null, problem: null, ...more },
+  ...{
+    bytes: 3e8,
+    verifiedAt: null,
+    crashReason: null,
+    storedIn: ['vault:/srv/backups/shop'],
+    problem: null,
+    ...more,
+  },
 });
 
 export function busyVm(view: VmView): FakeVm {
@@ -40,7 +47,8 @@ export function busyVm(view: VmView): FakeVm {
     pointAt('2026-03-08T16:20:00Z', { label: 'before-upgrade' }),
     pointAt('2026-03-09T08:30:00Z', {}),
   ];
-  if (view.schedule?.state !== 'none') vm.repository = { points, total: points.length, error: null };
+  if (view.schedule?.state !== 'none')
+    vm.repository = { points, total: points.length, unread: [], error: null };
   if (view.usage !== null) vm.usageAt = usageAt;
   return vm;
 }

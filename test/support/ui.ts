@@ -85,7 +85,7 @@ export function healthyHost(name: string, role: string): HostView {
 export class FakeVm implements VmBackend {
   current: VmView;
   events: EventView[] = [];
-  repository: Omit<PointsView, 'now'> = { points: null, total: 0, error: null };
+  repository: Omit<PointsView, 'now'> = { points: null, total: 0, unread: [], error: null };
   /** The targets that it was asked for. */
   readonly transfers: (string | null)[] = [];
   failure: Error | null = null;

@@ -4,19 +4,19 @@ import t from 'tap';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { RecentPoints } from '../../src/ui/recent-points.js';
-import type { PointView } from '../../src/ui/schemas.js';
+import type { PointListing } from '../../src/ui/recent-points.js';
 import { never } from '../support/jobs.js';
 
 void t.test('requests share a listing, and none waits for one that hangs', async (t) => {
   let [now, listings] = [0, 0];
-  let list = async (): Promise<PointView[]> => [];
-  const counted = (): Promise<PointView[]> => {
+  let list = async (): Promise<PointListing> => ({ all: [], unread: ['h2'] });
+  const counted = (): Promise<PointListing> => {
     listings++;
     return list();
   };
   const points = new RecentPoints(counted, () => now);
   await Promise.all([points.read('a', never()), points.read('a', never())]);
-  t.same((await points.read('a', never())).points, []);
+  t.has(await points.read('a', never()), { total: 0, unread: ['h2'] });
   t.equal(listings, 1);
 
   list = () => Promise.reject(new FalconError('HOST_UNREACHABLE', 'vault'));

@@ -1,4 +1,6 @@
 /** The options of the bootstrap, and what it reports. */
+import type { Socket } from 'node:net';
+
 import type { ShapeOffer } from '../../guest/shape.js';
 import type { CpuReport } from '../../lib/cpu.js';
 import type { ErrorCode } from '../../lib/errors.js';
@@ -93,6 +95,8 @@ export interface BootstrapOptions {
   remember(member: BootstrapMember): Promise<void>;
   /** A connection for the `tcp` fabric, of which `head` has been read. `fd` is closed when this returns. */
   takeStream?(fd: number, head: Uint8Array): void;
+  /** A connection for snapshots (snapshot-link.ts), of which `head` has been read. It is closed when this returns. */
+  takeSnapshotLink?(socket: Socket, head: Buffer): void;
   /** A message that the peer has passed to `send`. */
   onUrgent?(peer: number, message: Uint8Array): void;
   /** The peer's host shows its guest, because its daemon does not reach this member. */

@@ -34,6 +34,7 @@ import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello }
 import type { ForeignHello, Hello, Terms } from './hello.js';
 import { connectionIn, MemberPort } from './member-port.js';
 import { Routes } from './routes.js';
+import { isSnapshotLink } from './snapshot-link.js';
 import { Strangers } from './strangers.js';
 import { bootstrapIdentity, dialTls, isTlsError, memberTagIn, probeSuffix, tlsOptions } from './tls.js';
 import type { Destination } from './tls.js';
@@ -76,7 +77,7 @@ export class Bootstrap {
   /** By index; as the configuration has them, or newer. */
   private readonly members: Map<number, BootstrapMember>;
   /** The first is the one to dial with. */
-  private secrets: readonly Uint8Array[];
+  secrets: readonly Uint8Array[];
   /** By member: the last fabric connection, unless it has been reset since. */
   private readonly standing = new Map<number, Uint8Array>();
   private visits: NodeJS.Timeout | undefined;
@@ -104,8 +105,13 @@ export class Bootstrap {
         this.strangers.add(socket);
       },
       forTls: (socket, head) => {
-        if (this.strangers.mayHandshake(socket, memberTagIn(head, this.secrets)))
-          this.tls.emit('connection', socket);
+        const tag = memberTagIn(head, this.secrets);
+        if (!this.strangers.mayHandshake(socket, tag)) return;
+        // Only a member may make this host start a process.
+        if (tag === null || !isSnapshotLink(head)) return void this.tls.emit('connection', socket);
+        this.strangers.remove(socket);
+        options.takeSnapshotLink?.(socket, head);
+        socket.destroy();
       },
       forFabric: (socket, fd, head) => {
         if (!this.strangers.mayHandshake(socket, this.fabricEvidence(head))) return;

@@ -57,10 +57,16 @@ export function memberTagIn(head: Buffer, secrets: readonly Uint8Array[]): strin
   return secrets.some(isBy) ? nonce : null;
 }
 
-export function dialTls({ from, to, port }: Destination, secret: Uint8Array, identity: string): TLSSocket {
+export function dialTls(
+  { from, to, port }: Destination,
+  secret: Uint8Array,
+  identity: string,
+  protocols?: string[],
+): TLSSocket {
   return tlsConnect({
     ...tlsOptions,
     socket: connect({ host: to, port, noDelay: true, ...(from !== null && { localAddress: from }) }),
+    ...(protocols && { ALPNProtocols: protocols }),
     servername: memberTag(secret),
     checkServerIdentity: () => undefined,
     pskCallback: () => ({ psk: Buffer.from(secret), identity }),

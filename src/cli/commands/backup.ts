@@ -13,6 +13,7 @@ import { machineIdentity } from '../../operations/archive/repository-directory.j
 import { openTarget } from '../../operations/archive/repository-link.js';
 import { baseSchema } from '../../operations/archive/repository.js';
 import { runScheduled } from '../../operations/archive/schedule.js';
+import { requireFreeNameIn } from '../../operations/archive/snapshot.js';
 import { Work } from '../../operations/archive/work.js';
 import type { Command, Options } from '../command.js';
 import {
@@ -84,6 +85,8 @@ export const backup: Command = {
       return exitCodes.ok;
     }
     const params = { to: await destination(kind, directory, options), ...sourceOf(options) };
+    if (params.to.kind === 'repository' && params.to.name !== undefined)
+      await requireFreeNameIn(openCluster(directory), params.to.target, params.to.name);
     // The receiver keeps the channel for its digests open.
     if (options.flag('deltas'))
       return backUp(directory, params, output).finally(() => process.stdin.destroy());

@@ -1,24 +1,32 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { text } from 'node:stream/consumers';
 
 import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { orNull } from '../../lib/optional-file.js';
 import { formatBytes } from '../../lib/units.js';
-import {
-  atRepository,
-  listPoints,
-  removePoints,
-  verifyPoints,
-} from '../../operations/archive/point-commands.js';
-import type { RemoveParams, RepositoryPlace } from '../../operations/archive/point-commands.js';
+import { listPoints, removeAt, verifyAt } from '../../operations/archive/point-commands.js';
+import type { RepositoryPlace } from '../../operations/archive/point-commands.js';
 import { servePoint } from '../../operations/archive/point-link.js';
 import type { PointReport } from '../../operations/archive/point-list.js';
-import { choiceWords, nameAt } from '../../operations/archive/points.js';
-import { repositoryWords, serveRepository } from '../../operations/archive/repository-link.js';
+import { nameAt } from '../../operations/archive/points.js';
+import type { PointChoice } from '../../operations/archive/points.js';
+import { serveRepository } from '../../operations/archive/repository-link.js';
 import type { RepositoryOrder } from '../../operations/archive/repository.js';
-import { readSchedule, scheduledTarget } from '../../operations/archive/schedule.js';
-import { repositoriesOf } from '../../operations/archive/snapshot.js';
+import { readSchedule } from '../../operations/archive/schedule.js';
+import { indexSchema } from '../../operations/archive/snapshot-index.js';
+import { syncStore } from '../../operations/archive/snapshot-store.js';
+import { stateMarker } from '../../operations/archive/snapshot-sync.js';
+import { copyToServers, currentRepository } from '../../operations/archive/snapshot.js';
+import {
+  forgetRepository,
+  removeVmPoints,
+  verifyVmPoints,
+} from '../../operations/archive/vm-point-commands.js';
+import { choosePoint, readVmPoints, warnOfUnread } from '../../operations/archive/vm-points.js';
+import type { VmPoints } from '../../operations/archive/vm-points.js';
 import { aligned } from '../columns.js';
 import type { Command, Options, Output } from '../command.js';
 import {
@@ -41,21 +49,34 @@ const removalOptions = {
   json,
 } as const;
 const where =
-  'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM that has a schedule or snapshots.';
+  "DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM. A VM's points are those of its schedule, of its earlier\n" +
+  'schedules, and the snapshots on its servers.';
+
+/** What a command reports of a repository, or of a VM. */
+interface Listing {
+  /** `storedIn`, for a VM: the members or repositories that have the point. */
+  readonly reports: readonly (PointReport & { readonly storedIn?: readonly string[] })[];
+  /** A repository that could not be read, so that points may be missing. */
+  readonly failure?: FalconError | undefined;
+}
 
 export const pointsList: Command = {
   name: 'points list',
-  summary: 'list the backup points of a repository',
+  summary: 'list the points of a repository or a VM',
   about: `Prints each point's time in UTC, the room that it adds, its last verification, its name, and any known damage.\n${where}`,
   options: { ...atOption, json },
   async run(given, options, output) {
-    const reports = await listPoints(await placeOf(given, output), choiceOf(options, output));
+    const choice = choiceOf(options, output);
+    const { reports, failure }: Listing = isVm(given)
+      ? listingOf(await readVmPoints(openCluster(given)), choice, output)
+      : { reports: await listPoints(repositoryAt(given), choice) };
     print(reports, options, output);
     const expiredBytes = reports.reduce((sum, report) => sum + report.expiredBytes, 0);
     if (expiredBytes > 0 && !options.flag('json'))
       output.say(
         `the sizes include ${formatBytes(expiredBytes)} in backing files of expired points, which are merged later`,
       );
+    if (failure !== undefined) throw failure;
     return exitCodes.ok;
   },
 };
@@ -67,14 +88,12 @@ export const pointsVerify: Command = {
   options: { ...atOption, ...rateOption, json },
   async run(given, options, output) {
     const [choice, rate] = [choiceOf(options, output), rateOf(options)];
-    const reports = await atRepository(
-      await placeOf(given, output),
-      ['verify', ...choiceWords(choice), ...rateWords(rate)],
-      (directory) => verifyPoints(directory, { choice, rate }, output),
-      output.say,
-    );
+    const { reports, failure }: Listing = isVm(given)
+      ? listingOf(await verifyVmPoints(openCluster(given), { choice, rate }, output), choice, output)
+      : { reports: await verifyAt(repositoryAt(given), { choice, rate }, output) };
     print(reports, options, output);
     const damaged = reports.filter(({ problem }) => problem !== null).length;
+    if (damaged === 0 && failure !== undefined) throw failure;
     if (damaged === 0) return exitCodes.ok;
     throw new FalconError(
       'BACKUP_INVALID',
@@ -90,13 +109,16 @@ export const pointsPrune: Command = {
     'Keeps named points, those of the last day and those that the options choose, and merges what they need of the\n' +
     "others. Without the options a VM's schedule decides, and in a repository no further point expires.\n" +
     'It works on a full target.\n' +
-    where,
+    'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM, which stands for the repository of its new points.',
   options: { ...retentionOptions, ...removalOptions },
   async run(given, options, output) {
     const retention = retentionOf(options) ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
-    const words = repositoryWords({ id: null, full: false, retention });
-    const place = await placeOf(given, output);
-    return remove({ place, which: { retention }, words: ['prune', ...words] }, options, output);
+    const vm = isVm(given) ? openCluster(given) : null;
+    const place = vm === null ? repositoryAt(given) : await currentRepository(vm);
+    const params = { which: { retention }, dryRun: options.flag('dry-run'), rate: rateOf(options) };
+    const removed = await removeAt(place, params, output);
+    if (vm !== null && !params.dryRun) await copyToServers(vm, place, output);
+    return printRemoved(removed, options, output);
   },
 };
 
@@ -113,22 +135,59 @@ export const pointsRemove: Command = {
     ...removalOptions,
   },
   async run(given, options, output) {
-    const place = await placeOf(given, output);
+    const known = isVm(given) ? await readVmPoints(openCluster(given)) : null;
+    const places = known?.points.flatMap(({ copies }) => copies.map((copy) => copy.repository)) ?? [
+      repositoryAt(given),
+    ];
     const names = options.all('POINT').map((text) => {
       if (parseDuration(text) !== null)
         throw new FalconError('USAGE', `POINT must be a name or a time, not the age ${text}`);
       const choice = parseChoice(text, 'POINT', output);
       if (typeof choice !== 'string') return nameAt(choice);
-      if (text === choice || isRepositoryAt(place, dirname(text))) return choice;
-      throw new FalconError('USAGE', `${text} is not in the repository ${place.target.directory}`);
+      if (text === choice || places.some((place) => isRepositoryAt(place, dirname(text)))) return choice;
+      throw new FalconError(
+        'USAGE',
+        `${text} is not in ${known === null ? `the repository ${places[0]!.target.directory}` : 'a repository of the VM'}`,
+      );
     });
     if (names.length === 0) throw new FalconError('USAGE', 'POINT is missing; see falcon points list');
-    const force = options.flag('force');
-    return remove(
-      { place, which: { names, force }, words: ['remove', ...names, ...(force ? ['--force'] : [])] },
-      options,
-      output,
+    const [force, dryRun, rate] = [options.flag('force'), options.flag('dry-run'), rateOf(options)];
+    const removed = await (known === null
+      ? removeAt(places[0]!, { which: { names, force }, dryRun, rate }, output)
+      : removeVmPoints(known, { names, force, dryRun, rate }, output));
+    return printRemoved(removed, options, output);
+  },
+};
+
+export const pointsForget: Command = {
+  name: 'points forget',
+  summary: "take the repository of an earlier schedule off a VM's list",
+  about:
+    'For a repository that is gone for good: while it cannot be read, the VM gets no new snapshot, since its name may be in\n' +
+    'use there. TARGET is written as it was for falcon schedule --to. No file is removed.',
+  operand: 'TARGET',
+  options: {},
+  async run(directory, options, output) {
+    const target = options.needed('TARGET');
+    await forgetRepository(openCluster(directory), parseTarget(target));
+    output.out(`the points of ${target} are no longer listed`);
+    return exitCodes.ok;
+  },
+};
+
+export const pointsSync: Command = {
+  name: 'points sync',
+  summary: "exchange the index of a VM's snapshots on standard input and output",
+  about: "A command that reads or changes a VM's snapshots runs this over ssh, on each member's copy DIR.",
+  options: {},
+  async run(directory, _options, output) {
+    const input = process.stdin.isTTY ? '' : await text(process.stdin);
+    const index = orNull(() => ({ data: indexSchema.nullable().parse(JSON.parse(input)) }));
+    if (index === null) throw new FalconError('USAGE', 'standard input has no index; see falcon points list');
+    output.out(
+      `${stateMarker}${JSON.stringify(await syncStore(parseTarget(directory).directory, index.data))}`,
     );
+    return exitCodes.ok;
   },
 };
 
@@ -178,12 +237,31 @@ function isVm(given: string): boolean {
   return existsSync(join(given, 'falcon.json'));
 }
 
-async function placeOf(given: string, output: Output): Promise<RepositoryPlace> {
-  if (!isVm(given)) return { target: parseTarget(given), host: null };
-  const place = openCluster(given);
-  const [first, own] = await repositoriesOf(place);
-  if (own !== undefined) output.say(`snapshots from before the schedule are in ${own.target.directory}`);
-  return first ?? scheduledTarget(place);
+function repositoryAt(given: string): RepositoryPlace {
+  return { target: parseTarget(given), host: null };
+}
+
+/** Errors: those of choosePoint. */
+function listingOf(known: VmPoints, choice: PointChoice | undefined, output: Output): Listing {
+  const { points, unread, scheduled, former } = known;
+  if (scheduled === null && points.length + unread.length + former.length === 0)
+    throw new FalconError(
+      'USAGE',
+      'the VM has no schedule and no snapshots; give a repository in place of the VM',
+    );
+  const chosen = choice === undefined ? points : [choosePoint(known, choice)];
+  const failed = choice === undefined ? unread.findLast(({ until }) => until !== null) : undefined;
+  warnOfUnread({ unread: unread.filter((one) => one !== failed) }, output);
+  return {
+    reports: chosen.map(({ report, copies }) => ({
+      ...report,
+      storedIn: copies
+        .filter((copy) => copy.report.problem === report.problem)
+        .map((copy) => copy.where)
+        .sort(),
+    })),
+    failure: failed?.error,
+  };
 }
 
 function isRepositoryAt({ target, host }: RepositoryPlace, directory: string): boolean {
@@ -192,24 +270,8 @@ function isRepositoryAt({ target, host }: RepositoryPlace, directory: string): b
   return areHere && realpathSync(directory) === realpathSync(target.directory);
 }
 
-function rateWords(rate: number | null): string[] {
-  return rate === null ? [] : ['--rate', `${rate}M`];
-}
-
-interface Removal extends Pick<RemoveParams, 'which'> {
-  readonly place: RepositoryPlace;
-  /** The same for a command on another machine. */
-  readonly words: readonly [string, ...string[]];
-}
-
-async function remove({ place, which, words }: Removal, options: Options, output: Output): Promise<number> {
-  const [dryRun, rate] = [options.flag('dry-run'), rateOf(options)];
-  const reports = await atRepository(
-    place,
-    [...words, ...(dryRun ? ['--dry-run'] : []), ...rateWords(rate)],
-    (directory) => removePoints(directory, { which, dryRun, rate }, output),
-    output.say,
-  );
+function printRemoved(reports: readonly PointReport[], options: Options, output: Output): number {
+  const dryRun = options.flag('dry-run');
   if (options.flag('json')) output.out(JSON.stringify(reports));
   else if (reports.length === 0) output.out('no point has expired');
   else for (const { at } of reports) output.out(`${dryRun ? 'would remove' : 'removed'} ${inSeconds(at)}`);
@@ -220,19 +282,23 @@ function inSeconds(time: string): string {
   return time.replace(/\.\d+/, '');
 }
 
-function print(reports: readonly PointReport[], options: Options, output: Output): void {
+function print(reports: Listing['reports'], options: Options, output: Output): void {
   if (options.flag('json')) return output.out(JSON.stringify(reports));
-  const rows = reports.map(({ at, kind, consistency, bytes, verifiedAt, label, problem, crashReason }) => [
-    inSeconds(at),
-    kind ?? '?',
-    consistency ?? '?',
-    bytes === null ? '?' : formatBytes(bytes),
-    inSeconds(verifiedAt ?? '-'),
-    label ?? '-',
-    problem ?? (crashReason === null ? '-' : `not frozen: ${crashReason}`),
-  ]);
+  const isOfVm = reports.some(({ storedIn }) => storedIn !== undefined);
+  const rows = reports.map(
+    ({ at, kind, consistency, bytes, verifiedAt, label, storedIn, problem, crashReason }) => [
+      inSeconds(at),
+      kind ?? '?',
+      consistency ?? '?',
+      bytes === null ? '?' : formatBytes(bytes),
+      inSeconds(verifiedAt ?? '-'),
+      label ?? '-',
+      ...(storedIn === undefined ? [] : [storedIn.join(',') || '-']),
+      problem ?? (crashReason === null ? '-' : `not frozen: ${crashReason}`),
+    ],
+  );
   for (const line of aligned([
-    ['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'VERIFIED', 'NAME', 'PROBLEM'],
+    ['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'VERIFIED', 'NAME', ...(isOfVm ? ['STORED'] : []), 'PROBLEM'],
     ...rows,
   ]))
     output.out(line);

@@ -24,7 +24,8 @@ export const restore: Command = {
     'Verifies the backup that falcon backup wrote to FILE, and makes the same VM in DIR: its disks, virtual hardware and\n' +
     'addresses. The options choose its hosts, as those of falcon init do. The VM is not started, and falcon up refuses to\n' +
     'start it beside its original, unless it is a clone.\n\n' +
-    'FILE may be a repository, also as [USER@]HOST:/DIRECTORY: its newest point is restored, or the one that --at chooses.\n' +
+    "FILE may be a repository, also as [USER@]HOST:/DIRECTORY, or a VM's directory: its newest point is restored, or the\n" +
+    'one that --at chooses.\n' +
     'falcon restore FILE --check only verifies a backup. With DIR it also rehearses on the hosts.',
   operand: 'FILE',
   creates: true,

@@ -12,7 +12,7 @@ import { cutAfterOf, cutOptions } from './down.js';
 const repository = {
   type: 'string',
   value: 'TARGET',
-  help: "a directory, or [USER@]HOST:/DIRECTORY [the schedule's, else DIR/snapshots]",
+  help: "a directory, or [USER@]HOST:/DIRECTORY [the VM's repositories]",
 } as const;
 
 export const snapshot: Command = {
@@ -21,7 +21,8 @@ export const snapshot: Command = {
   about:
     'Adds a point with the disks, UEFI variables and TPM to a repository, while the VM serves and stays protected. It holds\n' +
     'no memory. The first point of a repository is full, and later ones hold what has changed.\n\n' +
-    'The point is kept until falcon points remove. falcon revert and --at take its NAME.',
+    "It goes to the schedule's repository, or without a schedule to every server, and is kept until falcon points remove.\n" +
+    'falcon revert and --at take its NAME, which no other point of the VM may have.',
   operand: 'NAME',
   options: { repository },
   async run(directory, options, output) {

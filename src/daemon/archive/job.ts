@@ -1,5 +1,7 @@
-/** `falcon backup` as a child of the daemon, so that no copy runs on its event loop. It dies with the daemon. */
+/** `falcon backup` and the snapshot worker as children of the daemon, so that no copy runs on its event loop. They die with it. */
 import { spawn } from 'node:child_process';
+import type { ChildProcessWithoutNullStreams } from 'node:child_process';
+import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 
@@ -54,8 +56,25 @@ export function refusedJob(detail: string): ArchiveJob {
 
 /** A process that cannot be started is a backup that has failed. `job` reads its output. */
 export function startArchiveJob(job: SideJob, words: readonly string[]): ArchiveJob {
+  return start(job, { program: 'main', words: ['backup', ...words] });
+}
+
+/** `socket` becomes its descriptor 3. */
+export function startSnapshotWorker(job: SideJob, input: string, socket?: Socket): ArchiveJob {
+  return start(job, { program: 'snapshot-worker', words: [], input, socket });
+}
+
+interface Child {
+  /** In src/cli. */
+  readonly program: string;
+  readonly words: readonly string[];
+  readonly input?: string;
+  readonly socket?: Socket | undefined;
+}
+
+function start(job: SideJob, child: Child): ArchiveJob {
   try {
-    return spawnBackup(job, words);
+    return spawnChild(job, child);
   } catch (error) {
     return refusedJob(messageOf(error).slice(0, bounds.logLineMaxChars));
   }
@@ -67,17 +86,18 @@ function tailOf(job: SideJob, stream: Readable, maxChars: number): () => string 
   return () => tail;
 }
 
-function spawnBackup(job: SideJob, words: readonly string[]): ArchiveJob {
-  const falcon = [process.execPath, join(repositoryRoot, 'dist/src/cli/main.js')];
+function spawnChild(job: SideJob, { program, words, input, socket }: Child): ArchiveJob {
+  const falcon = [process.execPath, join(repositoryRoot, `dist/src/cli/${program}.js`)];
   // Unlike the daemon it is the first to go when memory runs out.
   const launcher = ['--pdeathsig', 'KILL', 'choom', '-n', '0', '--'];
   const child = withoutReadAhead(() =>
-    spawn('setpriv', [...launcher, ...falcon, 'backup', ...words], {
-      stdio: ['ignore', 'pipe', 'pipe'],
+    spawn('setpriv', [...launcher, ...falcon, ...words], {
+      stdio: ['pipe', 'pipe', 'pipe', socket ?? 'ignore'],
     }),
-  );
+  ) as ChildProcessWithoutNullStreams;
   // Without file descriptors it has no pipes, so the next line throws before its error arrives.
   child.on('error', () => undefined);
+  child.stdin.on('error', () => undefined).end(input);
   const [out, errors] = [
     tailOf(job, child.stdout, bounds.adminLineMaxBytes),
     tailOf(job, child.stderr, bounds.logTailMaxBytes),

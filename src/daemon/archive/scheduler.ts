@@ -14,7 +14,7 @@ import { parseTarget } from '../../api/archive/target.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import { dueAt, lastRunOf, later, stateOf } from '../../guest/schedule.js';
+import { dueAt, formerAfter, lastRunOf, later, stateOf } from '../../guest/schedule.js';
 import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
 import { isRunning } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
@@ -249,7 +249,8 @@ export class ArchiveScheduler {
     const { view } = engine.core.status;
     const before = engine.vm.record.current.schedule;
     const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : Date.now();
-    const order = { ...before, view, count: (before?.count ?? 0) + 1, schedule, since };
+    const former = formerAfter(before, schedule, Date.now());
+    const order = { ...before, view, count: (before?.count ?? 0) + 1, schedule, since, former };
     demandDone(await engine.vm.record.commit({ schedule: order }, view), 'CHANGE_REFUSED');
     return {};
   }

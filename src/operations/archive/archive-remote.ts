@@ -32,7 +32,7 @@ export async function readThere(
 }
 
 /** Resolves when a `falcon` command over ssh has ended: with its error as that of a backup, or with null. */
-export async function backupFailureOf({ ended }: Channel): Promise<FalconError | null> {
+export async function backupFailureOf({ ended }: Pick<Channel, 'ended'>): Promise<FalconError | null> {
   const error = await ended;
   if (error === null || ['BACKUP_INVALID', 'USAGE', 'HOST_UNREACHABLE'].includes(error.code)) return error;
   return new FalconError(error.exit === exitCodes.failure ? 'BACKUP_FAILED' : 'BACKUP_REFUSED', error.detail);

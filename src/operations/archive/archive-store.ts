@@ -1,6 +1,6 @@
 /** Turns a backup stream into files, which get their names only when all are complete. */
-import { copyFileSync, linkSync, rmSync } from 'node:fs';
-import { basename } from 'node:path';
+import { copyFileSync, existsSync, linkSync, rmSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import type { Readable, Writable } from 'node:stream';
 
@@ -18,11 +18,15 @@ import type {
   Consistency,
   ImageFormat,
 } from '../../api/archive/manifest.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { formatBytes } from '../../lib/units.js';
 import { freeTargets, writeManifest } from './archive-files.js';
 import type { PointFields } from './archive-files.js';
 import type { Digests } from './digests.js';
 import { checkOfFile, readChecks, updateChecks } from './point-records.js';
 import type { Check } from './point-records.js';
+import { freeBytes } from './repository-directory.js';
 import type { Work } from './work.js';
 
 export interface Destination {
@@ -70,7 +74,10 @@ export async function storeArchive(
       deltas: destination.repository?.deltas,
       begin: (head) => (arrival = new Arrival(head, destination)),
       open: (file, bytes) => arrival!.open(file, bytes),
-      onProgress: (bytes) => work.onProgress('copying', bytes, arrival!.head.readBytes),
+      onProgress(bytes) {
+        arrival!.requireReserve();
+        work.onProgress('copying', bytes, arrival!.head.readBytes);
+      },
     });
     return await arrival!.complete(work);
   } catch (error) {
@@ -106,6 +113,7 @@ class Arrival {
   private readonly destination: Destination;
   private readonly description: BackupDescription;
   private readonly targets: readonly string[];
+  private isBesideReplicas: boolean | undefined;
 
   constructor(head: StreamHead, destination: Destination) {
     const { repository } = destination;
@@ -124,6 +132,18 @@ class Arrival {
 
   private get parent(): string | null {
     return this.head.incremental === true ? basename(this.destination.repository!.newest!.file) : null;
+  }
+
+  /** A repository in a VM's directory shares a volume with replicas, and must not fill it. Errors: BACKUP_FAILED. */
+  requireReserve(): void {
+    const parent = dirname(dirname(this.targets[0]!));
+    this.isBesideReplicas ??=
+      this.destination.repository !== undefined && existsSync(join(parent, 'falcon.json'));
+    if (!this.isBesideReplicas || freeBytes(parent) >= bounds.ownRepositoryReserveBytes) return;
+    throw new FalconError(
+      'BACKUP_FAILED',
+      `less than ${formatBytes(bounds.ownRepositoryReserveBytes)} is free in ${parent}; remove points, or choose another place with --repository`,
+    );
   }
 
   open(file: number, bytes: number): Promise<ImageWriter> {

@@ -1,5 +1,5 @@
 /** Backing up a VM: which replica is read, and where its stream goes. */
-import { basename, dirname, join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
@@ -14,7 +14,6 @@ import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
-import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { formatBytes } from '../../lib/units.js';
@@ -26,7 +25,6 @@ import { chooseSource, runningPrimary, SourceLostError, whileCurrent } from './a
 import { mayBeStopped, newestDisks } from './archive-stopped.js';
 import { pump, storeArchive } from './archive-store.js';
 import type { Stored } from './archive-store.js';
-import { freeBytes } from './repository-directory.js';
 import { digestsAsJson, paced } from './digest-channel.js';
 import { openTarget } from './repository-link.js';
 import { addPoint } from './repository.js';
@@ -34,7 +32,6 @@ import type { Base, RepositoryOrder } from './repository.js';
 import { Work } from './work.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
-import type { StepProgress } from '../progress.js';
 import { answered, fetchElected, refuseSilence } from '../replicas.js';
 
 export type ArchiveDestination =
@@ -196,7 +193,7 @@ async function deliver(
 ): Promise<void> {
   if (to.kind === 'stream') return send(to.sink, to.base, to.digests);
   const { cluster, vm } = place.config;
-  const work = new Work(keepingRoom(place, to, stepProgress(interrupt, output)), rate);
+  const work = new Work(stepProgress(interrupt, output), rate);
   if (to.kind === 'file') {
     if (vm.kind === 'qemu') freeTargets(to.path, vm);
     const destination = { format: to.format, openImage: qcow2Writer, fileOf: () => to.path };
@@ -232,20 +229,6 @@ async function deliver(
       ? JSON.stringify({ summary, warnings: [...warnings], crashReason, damaged, verifiedAt, point, bytes })
       : summary,
   );
-}
-
-/** A repository in the VM's directory shares a volume with replicas, and must not fill it. */
-function keepingRoom({ directory }: OpenCluster, to: ArchiveDestination, report: StepProgress): StepProgress {
-  if (to.kind !== 'repository' || to.target.ssh !== null || dirname(to.target.directory) !== directory)
-    return report;
-  return (step, bytes, ofBytes) => {
-    if (step === 'copying' && freeBytes(directory) < bounds.ownRepositoryReserveBytes)
-      throw new FalconError(
-        'BACKUP_FAILED',
-        `less than ${formatBytes(bounds.ownRepositoryReserveBytes)} is free in ${directory}; remove points, or choose another place with --repository`,
-      );
-    report(step, bytes, ofBytes);
-  };
 }
 
 function storedLine({ files, node, consistency, crashReason, incremental, readBytes }: Stored): string {

@@ -1,17 +1,18 @@
 /** The backup that a restore reads: a file or a repository of this machine, or a repository of another. */
 import { existsSync, statSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 
 import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { parseTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { Catalog } from './catalog.js';
 import { OpenedArchive } from './opened-archive.js';
+import type { RepositoryPlace } from './point-commands.js';
 import { openPoint } from './point-link.js';
 import { manifestOf } from './points.js';
 import type { PointChoice } from './points.js';
@@ -20,10 +21,11 @@ import { verifiedSource } from './restore-source.js';
 import type { RestoreSource } from './restore-source.js';
 import { salvagedSource } from './salvage.js';
 import type { Doubt } from './salvage.js';
+import { locatePoint } from './vm-points.js';
 import { Work } from './work.js';
 
 export interface BackupChoice {
-  /** The backup's first image, its manifest, or a repository, which may be `[USER@]HOST:/DIRECTORY`. */
+  /** The backup's first image, its manifest, a VM's directory, or a repository, which may be `[USER@]HOST:/DIRECTORY`. */
   readonly file: string;
   /** Of a repository. Absent: the point that was made last. */
   readonly at?: PointChoice | undefined;
@@ -43,22 +45,39 @@ export interface OpenedBackup {
 
 /** Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE, USAGE, INTERRUPTED. */
 export async function withBackup<T>(
-  choice: BackupChoice,
+  given: BackupChoice,
   output: Output,
   work: (backup: OpenedBackup) => Promise<T>,
 ): Promise<T> {
-  const { file } = choice;
-  const target = existsSync(file) || !/^[^/]+:\//.test(file) ? null : parseTarget(file);
+  const { choice, remote } = await locateBackup(given, output);
   const interrupt = new Interrupt();
   try {
     const job = { choice, interrupt, output, work };
-    return await (target === null ? withLocal(job) : withRemote(target, job));
+    return await (remote === null ? withLocal(job) : withRemote(remote, job));
   } catch (error) {
     interrupt.check();
     throw error;
   } finally {
     interrupt.dispose();
   }
+}
+
+/** `remote`: null if it is on this machine. Errors: those of locatePoint. */
+async function locateBackup(
+  choice: BackupChoice,
+  output: Output,
+): Promise<{ choice: BackupChoice; remote: RepositoryPlace | null }> {
+  const { file } = choice;
+  if (!existsSync(join(file, 'falcon.json'))) {
+    const isHere = existsSync(file) || !/^[^/]+:\//.test(file);
+    return { choice, remote: isHere ? null : { target: parseTarget(file), host: null } };
+  }
+  const { repository, choice: at } = await locatePoint(openCluster(file), choice.at, output);
+  const { target, host } = repository;
+  return {
+    choice: { ...choice, file: target.directory, at },
+    remote: (target.ssh ?? host) === null ? null : repository,
+  };
 }
 
 interface Job<T> {
@@ -95,21 +114,25 @@ function withLocal<T>({ choice, interrupt, output, work }: Job<T>): Promise<T> {
   });
 }
 
-async function withRemote<T>(target: ArchiveTarget, { choice, interrupt, output, work }: Job<T>): Promise<T> {
+async function withRemote<T>(
+  remote: RepositoryPlace,
+  { choice, interrupt, output, work }: Job<T>,
+): Promise<T> {
+  const machine = remote.target.ssh ?? remote.host;
   if (choice.salvage === true)
     throw new FalconError(
       'USAGE',
-      `--salvage needs the files: run it on ${target.ssh}, or copy the repository here`,
+      `--salvage needs the files: run it on ${machine}, or copy the repository here`,
     );
   const onProgress = stepProgress(interrupt, output);
   const context = { work: new Work(onProgress), warn: output.say };
-  const point = await openPoint({ target, host: null }, choice.at, context, interrupt);
+  const point = await openPoint(remote, choice.at, context, interrupt);
   const { manifest } = point;
   const source: RestoreSource = {
     manifest,
     locate: ({ suffix }, scratch) => point.saveFile(suffix, scratch).then(() => scratch),
     async writeDisk(index, { path, bytes }) {
-      const step = `copying ${manifest.vm.disks[index]!.name} from ${target.ssh}`;
+      const step = `copying ${manifest.vm.disks[index]!.name} from ${machine}`;
       await point.saveFile(manifest.files[index]!.suffix, path, (done) => onProgress(step, done, bytes));
     },
   };

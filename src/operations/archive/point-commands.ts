@@ -25,6 +25,7 @@ import type { PointChoice } from './points.js';
 import { expiredBy, Pruner } from './prune.js';
 import { lockForPruning, lockForWriting, ownerOf, whileUnpruned } from './repository-directory.js';
 import type { Retention } from './retention.js';
+import { recordRemoval } from './snapshot-index.js';
 import { Verifier } from './verifier.js';
 import { Work } from './work.js';
 
@@ -47,7 +48,7 @@ export function startAtRepository(
 }
 
 /** Runs `here`, or over ssh `falcon points` with `words`. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
-export async function atRepository(
+async function atRepository(
   place: RepositoryPlace,
   words: readonly [string, ...string[]],
   here: (directory: string) => PointReport[] | Promise<PointReport[]>,
@@ -102,6 +103,20 @@ export async function verifyPoints(
   }).finally(() => interrupt.dispose());
 }
 
+/** Errors: those of atRepository and verifyPoints. */
+export function verifyAt(
+  place: RepositoryPlace,
+  params: VerifyParams,
+  output: Output,
+): Promise<PointReport[]> {
+  const words = ['verify', ...choiceWords(params.choice), ...rateWords(params.rate)] as const;
+  return atRepository(place, words, (directory) => verifyPoints(directory, params, output), output.say);
+}
+
+function rateWords(rate: number | null = null): string[] {
+  return rate === null ? [] : ['--rate', `${rate}M`];
+}
+
 export interface RemoveParams {
   /** Points by their names or labels, or all that a retention does not keep. */
   readonly which:
@@ -109,6 +124,36 @@ export interface RemoveParams {
   readonly dryRun: boolean;
   /** In MiB/s. */
   readonly rate?: number | null;
+}
+
+/** Errors: those of atRepository and removePoints. */
+export function removeAt(
+  place: RepositoryPlace,
+  params: RemoveParams,
+  output: Output,
+): Promise<PointReport[]> {
+  const { which, dryRun, rate } = params;
+  const words =
+    'names' in which
+      ? (['remove', ...which.names, ...(which.force ? ['--force'] : [])] as const)
+      : (['prune', ...retentionWords(which.retention)] as const);
+  const here = async (directory: string): Promise<PointReport[]> => {
+    const removed = await removePoints(directory, params, output);
+    if (!dryRun) await recordRemoval(directory, removed);
+    return removed;
+  };
+  return atRepository(
+    place,
+    [...words, ...(dryRun ? ['--dry-run'] : []), ...rateWords(rate)],
+    here,
+    output.say,
+  );
+}
+
+export function retentionWords(retention: Retention | null): string[] {
+  return retention === null
+    ? []
+    : ['--keep-daily', `${retention.keepDaily}`, '--keep-weekly', `${retention.keepWeekly}`];
 }
 
 /** Returns the points as they were. Errors: BACKUP_INVALID, BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, USAGE, INTERRUPTED. */

@@ -68,8 +68,7 @@ export async function openPoint(
   interrupt?: Interrupt,
 ): Promise<PointReader> {
   const remote = startAtRepository(place, ['send', ...choiceWords(choice)], interrupt);
-  if (remote !== null)
-    return new PointReader(await RemotePoint.open(new Connection(remote, context, interrupt)));
+  if (remote !== null) return readPointFrom(remote, context, interrupt);
   const own = interrupt ?? new Interrupt();
   try {
     return new PointReader(await StoredPoint.open(place.target.directory, choice, context, own));
@@ -78,15 +77,27 @@ export async function openPoint(
   }
 }
 
-/** The other end of `openPoint`. Errors: those of StoredPoint, USAGE. */
+/** What leads to `servePoint`. */
+type PointChannel = Pick<Channel, 'destination' | 'input' | 'reader' | 'ended' | 'abort'>;
+
+/** Errors: as for `openPoint`. */
+export async function readPointFrom(
+  channel: PointChannel,
+  context: Context,
+  interrupt?: Interrupt,
+): Promise<PointReader> {
+  return new PointReader(await RemotePoint.open(new Connection(channel, context, interrupt)));
+}
+
+/** The other end of `openPoint`. `reader`: of `input`. Errors: those of StoredPoint, USAGE. */
 export async function servePoint(
   directory: string,
   choice: PointChoice | undefined,
   input: Readable,
   output: Writable,
+  reader = new ChunkReader(input),
 ): Promise<void> {
   const interrupt = new Interrupt();
-  const reader = new ChunkReader(input);
   const reply = (payload: Buffer): Promise<unknown> =>
     new Promise((resolve) => output.write(formatMessage({ reply: true }, payload), resolve));
   output.write(`\n${marker}\n`);
@@ -180,11 +191,11 @@ class RemotePoint implements PointSource {
 class Connection {
   /** The reply that needs no request. */
   readonly greeting: Promise<Buffer>;
-  private readonly channel: Channel;
+  private readonly channel: PointChannel;
   private readonly waiting: { resolve(payload: Buffer): void; reject(error: FalconError): void }[] = [];
   private failure: FalconError | null = null;
 
-  constructor(channel: Channel, context: Context, interrupt?: Interrupt) {
+  constructor(channel: PointChannel, context: Context, interrupt?: Interrupt) {
     this.channel = channel;
     this.greeting = this.nextReply();
     this.receive(context)

@@ -12,6 +12,9 @@ export const reportSchema = z.object({
   /** What an operator has named it; null: retention applies to it. */
   label: z.string().nullable().default(null),
   file: z.string(),
+  /** The instant that it shows, and the id of its repository; null: its manifest does not have it. */
+  createdAt: z.string().nullable().default(null),
+  repositoryId: z.string().nullable().default(null),
   /** These three are null if its manifest cannot be read. */
   kind: z.enum(['full', 'incremental']).nullable(),
   consistency: z.enum(consistencies).nullable(),
@@ -58,6 +61,8 @@ export function describePoints(catalog: Catalog, only: readonly Point[] = catalo
       name,
       label,
       file,
+      createdAt: manifest?.createdAt ?? null,
+      repositoryId: manifest?.repository ?? null,
       kind: manifest && (files.some(({ parent }) => parent !== undefined) ? 'incremental' : 'full'),
       consistency: manifest && (manifest.consistency ?? 'crash'),
       bytes: manifest && roomOf(added),

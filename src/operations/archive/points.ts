@@ -28,9 +28,11 @@ export function choiceWords(choice: PointChoice | undefined): string[] {
   return ['--at', typeof choice === 'string' ? choice : new Date(choice).toISOString()];
 }
 
+export const labelMaxChars = 64;
+
 /** A label is what an operator has named a point. It begins with a letter, so it is never an age, a time or a point's file name. */
 export function isPointLabel(text: string): boolean {
-  return /^[A-Za-z][\w.-]{0,63}$/.test(text);
+  return /^[A-Za-z][\w.-]*$/.test(text) && text.length <= labelMaxChars;
 }
 
 /** Errors: USAGE. */

@@ -17,7 +17,7 @@ import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { backupFailureOf } from './archive-remote.js';
-import { startAtRepository } from './point-commands.js';
+import { retentionWords, startAtRepository } from './point-commands.js';
 import { digestsAsJson, digestsSchema } from './digest-channel.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
 import { baseSchema, openRepository } from './repository.js';
@@ -134,9 +134,7 @@ export function repositoryWords({ id, full, retention, name }: Omit<RepositoryOr
     ...(id === null ? [] : ['--repository-id', id]),
     ...(full ? ['--full'] : []),
     ...(name === undefined ? [] : ['--name', name]),
-    ...(retention === null
-      ? []
-      : ['--keep-daily', `${retention.keepDaily}`, '--keep-weekly', `${retention.keepWeekly}`]),
+    ...retentionWords(retention),
   ];
 }
 

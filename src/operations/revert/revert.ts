@@ -24,7 +24,8 @@ import { openPoint } from '../archive/point-link.js';
 import type { PointReader } from '../archive/point-reader.js';
 import { nameAt } from '../archive/points.js';
 import type { PointChoice } from '../archive/points.js';
-import { repositoriesOf, storePoint } from '../archive/snapshot.js';
+import { storePoint } from '../archive/snapshot.js';
+import { locatePoint } from '../archive/vm-points.js';
 import { Work } from '../archive/work.js';
 import { nameOfVm } from '../known-vms.js';
 import { refuseReplaced } from '../lifecycle/replaced.js';
@@ -51,7 +52,7 @@ import type { Source, Target } from './point-update.js';
 
 export interface RevertParams {
   readonly point: PointChoice;
-  /** Absent: the first of the VM's repositories that has the point. */
+  /** Absent: the point is on the VM's list. */
   readonly repository?: ArchiveTarget | undefined;
   /** Only verifies the point, and reports what would be lost. */
   readonly check?: boolean;
@@ -106,7 +107,7 @@ export async function revertVm(directory: string, params: RevertParams, output: 
   }
 }
 
-/** Errors: USAGE if no repository has it, those of openPoint. */
+/** Errors: those of locatePoint and openPoint. */
 async function findPoint({
   place,
   params,
@@ -114,22 +115,11 @@ async function findPoint({
   interrupt,
   output,
 }: Omit<Job, 'repository' | 'point' | 'members'>): Promise<Pick<Job, 'repository' | 'point'>> {
-  const given = params.repository && [{ target: params.repository, host: null }];
-  const failures: FalconError[] = [];
-  for (const repository of given ?? (await repositoriesOf(place))) {
-    try {
-      return {
-        repository,
-        point: await openPoint(repository, params.point, { work, warn: output.say }, interrupt),
-      };
-    } catch (error) {
-      failures.push(asFalconError(error));
-      // Another repository has other points for an age or a time, so it is no substitute for one that fails.
-      if (asFalconError(error).code !== 'USAGE' && typeof params.point !== 'string') throw error;
-    }
-  }
-  const hint = 'a snapshot is on the machine that took it, and --repository names another place';
-  throw failures[0] ?? new FalconError('USAGE', `the VM has no schedule, and no snapshots here; ${hint}`);
+  const { repository, choice } =
+    params.repository === undefined
+      ? await locatePoint(place, params.point, output)
+      : { repository: { target: params.repository, host: null }, choice: params.point };
+  return { repository, point: await openPoint(repository, choice, { work, warn: output.say }, interrupt) };
 }
 
 /** null: it was only checked. */

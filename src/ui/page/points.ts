@@ -37,17 +37,31 @@ export function scheduleFacts({ schedule, backups, name }: VmView, { last }: Pol
 export function drawPoints({ last, problem }: Poll<PointsView>, button: Button): void {
   part('repository').hidden = last === null || (last.points === null && last.error === null);
   if (last === null) return;
-  const { points, total, error, now } = last;
+  const { points, total, unread, error, now } = last;
   const failure = problem ?? (error && `${error.code}: ${error.message}`);
   const isCut = failure === null && points !== null && points.length < total;
   show(part('points-note'), isCut ? `The newest ${points.length} of ${total}` : null);
-  show(part('points-error'), failure && `Not listed: ${failure}`);
+  show(
+    part('points-error'),
+    failure === null ? unread.map(sentence).join(' ') || null : `Not listed: ${failure}`,
+  );
   show(part('points'), failure === null ? pointTable(points ?? [], now, button) : null);
 }
 
 function pointTable(points: readonly PointView[], now: string, button: Button): Element {
   if (points.length === 0) return html('p', { class: 'muted' }, 'No points yet');
-  const heads = ['Time', 'Snapshot', 'Age', 'Kind', 'Consistency', 'Size', 'Verified', 'Note', 'Action'];
+  const heads = [
+    'Time',
+    'Snapshot',
+    'Age',
+    'Kind',
+    'Consistency',
+    'Size',
+    'Verified',
+    'Stored',
+    'Note',
+    'Action',
+  ];
   return table(
     heads,
     points.toReversed().map((point) => cellsOf(point, now, button)),
@@ -56,7 +70,7 @@ function pointTable(points: readonly PointView[], now: string, button: Button): 
 }
 
 function cellsOf(point: PointView, now: string, button: Button): Child[] {
-  const { name, label, at, kind, consistency, bytes, verifiedAt, crashReason, problem } = point;
+  const { name, label, at, kind, consistency, bytes, verifiedAt, storedIn, crashReason, problem } = point;
   const since = (time: string): string => age(Date.parse(now) - Date.parse(time));
   const verified = verifiedAt === null ? badge('not yet', 'none') : badge(`${since(verifiedAt)} ago`, 'good');
   return [
@@ -66,7 +80,8 @@ function cellsOf(point: PointView, now: string, button: Button): Child[] {
     kind ?? '?',
     crashReason === null ? (consistency ?? '?') : badge('crash', 'warn'),
     bytes === null ? '?' : size(bytes),
-    problem === null ? verified : badge('damaged', 'bad'),
+    problem === null ? verified : badge(storedIn.length === 0 ? 'missing' : 'damaged', 'bad'),
+    storedIn.join(', '),
     problem ?? crashReason,
     problem === null ? button('revert', name, label ?? `the backup of ${clock(at)}`) : null,
   ];

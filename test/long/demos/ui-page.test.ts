@@ -97,6 +97,7 @@ t.test('backup points have their age, size and last verification', limit, async 
   await stateShown(page, 'PROTECTED');
   t.ok(await page.locator('#repository').isHidden(), 'not without a schedule');
   const plain = {
+    storedIn: ['h1'],
     name: 'point.qcow2',
     label: null,
     kind: 'incremental',
@@ -117,18 +118,24 @@ t.test('backup points have their age, size and last verification', limit, async 
     { ...plain, at: '2026-03-09T09:00:00Z', crashReason: 'the hook has failed' },
     { ...plain, at: '2026-03-09T11:30:00Z', problem: markup },
   ];
-  vm.repository = { points, total: 9, error: null };
+  vm.repository = { points, total: 9, unread: ['the snapshots on h2 could not be read'], error: null };
+  await page.getByText('The snapshots on h2 could not be read').waitFor();
   await page.getByText('The newest 3 of 9').waitFor();
   const rows = await page.locator('#points tbody tr').all();
   t.same(
     await Promise.all(rows.map(async (row) => (await row.locator('td').allTextContents()).slice(2, -1))),
     [
-      ['30 min', 'incremental', 'crash', '512 KiB', 'damaged', markup],
-      ['3 h', 'incremental', 'crash', '512 KiB', 'not yet', 'the hook has failed'],
-      ['7 d', 'full', 'crash', '4 GiB', '2 d ago', ''],
+      ['30 min', 'incremental', 'crash', '512 KiB', 'damaged', 'h1', markup],
+      ['3 h', 'incremental', 'crash', '512 KiB', 'not yet', 'h1', 'the hook has failed'],
+      ['7 d', 'full', 'crash', '4 GiB', '2 d ago', 'h1', ''],
     ],
   );
-  vm.repository = { points: null, total: 0, error: { code: 'HOST_UNREACHABLE', message: 'vault' } };
+  vm.repository = {
+    points: null,
+    total: 0,
+    unread: [],
+    error: { code: 'HOST_UNREACHABLE', message: 'vault' },
+  };
   await page.getByText('Not listed: HOST_UNREACHABLE: vault').waitFor();
   t.equal(await page.locator('#points tr').count(), 0);
   t.same(faults, []);

@@ -17,6 +17,7 @@ const replaced = [
   'hosts/ssh',
   'adapters/disks/disk-update',
   'operations/check/examine',
+  'operations/archive/vm-points',
   'operations/archive/point-link',
   'operations/archive/snapshot',
 ];

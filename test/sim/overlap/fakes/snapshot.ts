@@ -3,8 +3,8 @@ import { sleep } from '../../../../src/lib/time.js';
 
 export * from '../../../../src/operations/archive/snapshot.js';
 
-export function repositoriesOf(): Promise<object[]> {
-  return Promise.resolve([{ target: { ssh: null, directory: '/points' }, host: null }]);
+export function currentRepository(): Promise<object> {
+  return Promise.resolve({ target: { ssh: null, directory: '/points' }, host: null });
 }
 
 export function storePoint(): Promise<void> {
