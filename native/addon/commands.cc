@@ -162,6 +162,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"allowWideWindows", [](In f) { return Call(&Plane::AllowWideWindows, f.Flag("allowed")); }},
     {"requireLoggedInput", [](In f) { return Call(&Plane::RequireLoggedInput, f.Flag("required")); }},
     {"admitInput", [](In f) { return Call(&Plane::AdmitInput, f.Flag("admit")); }},
+    {"isolate", [](In f) { return Call(&Plane::Isolate, f.Flag("isolated")); }},
     {"setGuest", [](In f) {
        return Call(&Plane::SetGuest, f.Number<GuestMode>("mode"), f.Number("bootOp")); }},
     {"adoptGuest", [](In f) { return Call(&Plane::AdoptGuest, f.Number("bootOp"), f.Number("op")); }},

@@ -172,7 +172,7 @@ export class ReplicaEngine {
 
   /** Whether the local guest is running, and its output reaches clients. */
   get serves(): boolean {
-    return this.vm.guest.runs && this.ports.plane.progress().gate === 'open';
+    return this.vm.guest.runs && !this.vm.isIsolated && this.ports.plane.progress().gate === 'open';
   }
 
   stop(): void {

@@ -10,7 +10,8 @@ import { bootModes } from '../guest/boot-policy.js';
 import { areKnownToDiffer, withDiskDifferences } from '../guest/disk-differences.js';
 import type { EndReason } from '../guest/disruptions.js';
 import type { RecordEntry } from '../guest/record.js';
-import type { Verdict } from '../guest/verdict.js';
+import { withIsolation } from '../guest/verdict.js';
+import type { Isolation, Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
@@ -106,6 +107,7 @@ export class ReplicatedVm {
    * announcement of a failover names it.
    */
   private predecessor: NodeId | null = null;
+  private isolation: Isolation | null = null;
 
   constructor(options: EngineOptions, ports: VmPorts) {
     this.options = options;
@@ -148,6 +150,22 @@ export class ReplicatedVm {
     return this.parts.keeper.state.phase === 'booting'
       ? survey.succession.type === 'pending'
       : isHere(survey);
+  }
+
+  get isIsolated(): boolean {
+    return this.isolation !== null;
+  }
+
+  /**
+   * Until it is called with null, this member boots no VM, and its guest exchanges no frame with the network. A
+   * guest that runs keeps running, and is replicated as before.
+   */
+  isolate(isolation: Isolation | null): void {
+    const wasIsolated = this.isIsolated;
+    this.isolation = isolation;
+    if (wasIsolated === this.isIsolated) return;
+    this.ports.plane.isolate(this.isIsolated);
+    this.ports.pace.wake(this.ports.now());
   }
 
   /** Returns the protection verdict; null: this replica is not the primary. */
@@ -601,7 +619,7 @@ export class ReplicatedVm {
   private lead(facts: LeadingFacts): boolean {
     const { boots, power, lastSync, keeper, disks, backups, adoption } = this.parts;
     const { now, view, committed, progress, survey } = facts;
-    const isWanted = power.desired(view) === 'running' && !power.isDeparting(now);
+    const isWanted = power.desired(view) === 'running' && !power.isDeparting(now) && !this.isIsolated;
     boots.decide(facts, isWanted && lastSync?.running !== true);
     const here = committed && isHere(survey);
     if (keeper.state.phase === 'adopted') {
@@ -630,7 +648,7 @@ export class ReplicatedVm {
     const transition = this.parts.memberChanges.transition(leading.progress);
     const verdict = this.parts.backups.verdict(leading, this.parts.power.desired(leading.view), transition);
     return withDiskDifferences(
-      verdict,
+      withIsolation(verdict, this.isolation),
       this.options.core.self,
       serversOf(leading.survey),
       this.parts.record.current.schedule,

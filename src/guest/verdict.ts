@@ -45,7 +45,7 @@ export const outages = [
   'booting',
   'waiting',
   'failover',
-  /** No backup is in sync, and `output.whenUnprotected: hold` holds all output. */
+  /** No backup is in sync, and `output.whenUnprotected: hold` holds all output; or the VM is isolated. */
   'held',
   /** The primary's QEMU hangs, completes no checkpoint, or has paused for a disk error. */
   'stalled',
@@ -74,6 +74,13 @@ export interface MemberVerdict<Name> {
   readonly neededFor: 'quorum' | 'state' | 'protection' | null;
 }
 
+/** Why a cluster neither boots its VM nor lets it reach the network (tenure.ts). */
+export interface Isolation {
+  readonly repository: string;
+  /** The cluster that has taken its repository; null: it waits a few seconds for the repository to answer. */
+  readonly replacedBy: string | null;
+}
+
 export interface Verdict<Name> {
   /** Clients get responses. */
   readonly serving: boolean;
@@ -87,6 +94,7 @@ export interface Verdict<Name> {
   readonly disksDiffer?: readonly Name[];
   /** What `vm.ready` names, while the guest does not report it. It affects neither service nor protection. */
   readonly notReady?: 'agent' | 'service';
+  readonly isolation?: Isolation;
   /** Why clients get no responses; null: it serves. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
@@ -108,4 +116,9 @@ export function renamed<From, To>(
 /** The primary's guest runs with the newest state, whether or not its output reaches clients. */
 export function isRunning({ serving, outage }: Verdict<unknown>): boolean {
   return serving || outage === 'held' || outage === 'blocked' || outage === 'disconnected';
+}
+
+export function withIsolation<Name>(verdict: Verdict<Name>, isolation: Isolation | null): Verdict<Name> {
+  if (isolation === null) return verdict;
+  return { ...verdict, serving: false, tolerated: 0, outage: verdict.outage ?? 'held', isolation };
 }

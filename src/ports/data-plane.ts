@@ -81,6 +81,8 @@ export interface DataPlane extends StreamCommands {
   releaseOutput(view: View, rule: number, alone: boolean, relied: readonly Relied[]): void;
   /** Whether frames from the network are proposed when this replica leads. */
   admitInput(admit: boolean): void;
+  /** While it is isolated, the guest exchanges no frame with the network, as if its link were down. */
+  isolate(isolated: boolean): void;
   /** While no backup is active, a translated connection gets a receive window that only newer releases can hold. */
   allowWideWindows(allowed: boolean): void;
   /** With `vm.backups: passive`, frames bypass the log unless this is required. */

@@ -81,7 +81,9 @@ void GuestPort::WriteIfLeased(Frame frame) {
 
 void GuestPort::Write(Frame frame) {
   if (commit_ != nullptr) flows_->Left(frame);
-  if (wire_->Write(frame)) {
+  if (isolated_) {
+    ++frames_gated_;
+  } else if (wire_->Write(frame)) {
     frames_out_ += SegmentsOf(frame);
   } else {
     ++wire_errors_;
@@ -110,8 +112,13 @@ void GuestPort::PollOutputs(Nanoseconds now) {
   event.bytes.insert(event.bytes.end(), check_tails_.begin(), check_tails_.end());
 }
 
+void GuestPort::Isolate(bool isolated) {
+  if (isolated_ && !isolated) announcer_.Begin(clock_->Now());
+  isolated_ = isolated;
+}
+
 void GuestPort::Announce(Nanoseconds now) {
-  if (!gate_->open()) return;
+  if (!gate_->open() || isolated_) return;
   for (const auto& frame : announcer_.Poll(flows_->stations(), now)) WriteIfLeased(frame);
 }
 

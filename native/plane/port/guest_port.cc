@@ -192,6 +192,7 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
   if (lan_.Take(frame, now)) return true;
   const bool leading = replication_->leading();
   if (IsHeard(frame)) ++frames_heard_;
+  if (isolated_) return true;
   if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
     announcer_.Reached();
   size_t length = 0;

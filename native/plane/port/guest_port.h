@@ -90,6 +90,8 @@ class GuestPort final : private FlowSink {
   // Its gate has just opened: the network hears of it, and clients get what they may lack.
   void TakeOver(Nanoseconds now);
   void AdmitInput(bool admit) { admit_input_ = admit; }
+  // While it is isolated, the guest exchanges no frame with the network, as if its link were down.
+  void Isolate(bool isolated);
   // A member of an older release expects every frame in the log.
   void RequireLoggedInput(bool required) { log_required_ = required; }
   void AllowWideWindows(bool allowed) { wide_windows_ = allowed; }
@@ -296,6 +298,7 @@ class GuestPort final : private FlowSink {
   GuestMode guest_ = GuestMode::kNone;
   Op boot_op_ = 0;  // newest vm-boot that was delivered
   bool admit_input_ = false;
+  bool isolated_ = false;
   bool input_held_ = false;
   bool hears_predecessor_ = false;  // the tap has not been empty since this replica leads
 

@@ -55,6 +55,7 @@ export interface PlaneCommands extends OfView, OfSession {
     relied: (Numbers<'peer' | 'since' | 'covered'> & { repairable: boolean })[];
   };
   admitInput: { admit: boolean };
+  isolate: { isolated: boolean };
   allowWideWindows: { allowed: boolean };
   requireLoggedInput: { required: boolean };
   setGuest: Numbers<'mode' | 'bootOp'>;
@@ -178,6 +179,10 @@ export class NativePlane implements DataPlane {
   setForce(force: boolean): void {
     this.command('setForce', { force });
   }
+  isolate(isolated: boolean): void {
+    this.command('isolate', { isolated });
+  }
+
   admitInput(admit: boolean): void {
     this.command('admitInput', { admit });
   }

@@ -41,6 +41,7 @@ const verdictSchema = z.object({
   membershipChanging: z.literal(true).exactOptional(),
   disksDiffer: z.array(z.string()).readonly().exactOptional(),
   notReady: z.enum(['agent', 'service']).exactOptional(),
+  isolation: z.object({ repository: z.string(), replacedBy: z.string().nullable() }).exactOptional(),
   outage: z.enum(outages).nullable(),
   members: z.array(
     z.object({
