@@ -90,6 +90,7 @@ const tasks: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
       when: (options) => options.typed.some((name) => name !== 'json'),
     }),
     'points list': leaves(() => import('./commands/points.js')),
+    'points status': leaves(() => import('./commands/points-status.js')),
     'points verify': leaves(() => import('./commands/points.js')),
     'points prune': leaves(() => import('./commands/points.js')),
     'points remove': leaves(() => import('./commands/points.js')),

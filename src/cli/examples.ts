@@ -37,6 +37,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
   revert: ['falcon revert shop before-upgrade', 'falcon revert shop 2h --check'],
   backup: ['falcon backup shop --repository /srv/backups/shop'],
   'points list': ['falcon points list /srv/backups/shop'],
+  'points status': ['falcon points status /srv/backups/shop'],
   restore: ['falcon restore shop2 /srv/backups/shop --host root@h1 --host root@h2 --host root@h3'],
   standby: [
     'falcon standby shop-dr --from archive@vault:/srv/falcon/shop',

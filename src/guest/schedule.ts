@@ -6,6 +6,8 @@ import { bounds } from '../lib/bounds.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 import type { DiskDifferences } from './disk-differences.js';
+import { isTenure, isUnsettled } from './tenure.js';
+import type { Tenure } from './tenure.js';
 
 /**
  * The version of a replicated setting. The one from the later view wins, and within a view the one with the
@@ -21,8 +23,11 @@ export interface Schedule {
   /** Where backups go, in the syntax of src/api/archive/target.ts, and the id of the repository there. */
   readonly target: string;
   readonly repository: string;
+  /** The repository's retention, when the schedule was set. */
   readonly keepDaily: number;
   readonly keepWeekly: number;
+  /** The repository had none, so no point expires. Both counts are then the largest, for members of 0.4.0. */
+  readonly keepsAll?: true | undefined;
   /**
    * Backups start this long after midnight UTC, and at multiples of the interval from then. If absent, each
    * starts one interval after the previous one.
@@ -70,6 +75,29 @@ export interface ScheduleOrder extends Ordered, DiskDifferences {
    * because older members pass on no new field elsewhere in the record.
    */
   readonly diskDamageAt?: number;
+  /** Read it with `tenureOf`. */
+  readonly tenure?: Tenure;
+}
+
+/** null: the cluster has no repository. */
+export function tenureOf(order: ScheduleOrder | undefined): Tenure | null {
+  const { schedule = null, tenure = null } = order ?? {};
+  if (schedule === null || isUnsettled(tenure)) return tenure;
+  const { target, repository } = schedule;
+  return { target, repository, term: tenure?.repository === repository ? tenure.term : 0 };
+}
+
+/** The order that follows `before` in `view`. */
+export function nextOrder(
+  before: ScheduleOrder | undefined,
+  { schedule, tenure }: { readonly schedule: Schedule | null; readonly tenure: Tenure | null },
+  view: View,
+  now: number,
+): ScheduleOrder {
+  const kept = { ...before };
+  delete kept.tenure;
+  const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : now;
+  return { ...kept, view, count: (before?.count ?? 0) + 1, schedule, since, ...(tenure && { tenure }) };
 }
 
 /**
@@ -169,6 +197,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     diskDamageAt = 0,
     disksDiffer = false,
     diskGroups = [],
+    tenure,
   } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
   const {
     everyMs,
@@ -185,6 +214,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     areTexts([target, repository]);
   return (
     typeof disksDiffer === 'boolean' &&
+    (tenure === undefined || isTenure(tenure)) &&
     Array.isArray(diskGroups) &&
     areCounts(diskGroups) &&
     areTimes([since, diskDamageAt]) &&

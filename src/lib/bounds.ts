@@ -267,8 +267,25 @@ export const defaultBounds = {
   /** How often a standby looks for a new point, and how soon it repeats an update that has failed. */
   standbyPollMs: 5_000,
   standbyRetryMs: 30_000,
+  /** A standby reports to its repository so often. One that is silent for so long has stopped following. */
+  standbyReportMs: 20_000,
+  standbySilentMs: 90_000,
+  /** A repository remembers so many standbys. */
+  standbysMax: 16,
   /** A start waits so long to learn from the repository whether another site has replaced the cluster. */
-  replacedCheckMs: 5_000,
+  replacedCheckMs: 6_000,
+  /** A member asks that again before it serves, if the cluster has had no primary for so long. */
+  leaderlessMs: 5_000,
+  /** A primary reads its repository's owner so often, and after a failure at first so soon. It looks at the time so often. */
+  ownerCheckMs: 15_000,
+  ownerRetryMs: 2_000,
+  ownerTickMs: 1_000,
+  /** A repository that has not reported its state after so long is unreachable. */
+  repositoryAnswerMs: 30_000,
+  /** A change of that state waits so long for another. */
+  repositoryStateLockMs: 10_000,
+  /** The most days, and weeks, of a retention. */
+  retentionMax: 999,
   /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
   /** A freeze waits so long for an agent that has never responded to this host. */

@@ -155,7 +155,7 @@ void t.test('a new cluster of the same VM continues its repository', async (t) =
   await backUp(restored, 2, { continues: { mac, uuid } });
   await backUp(restored, 3);
   t.same(owners(), [original, restored, restored], "the former owner's points are listed, and expire");
-  t.match(await refusal(backUp(original, 4)), /^BACKUP_REFUSED .*another VM/);
+  t.match(await refusal(backUp(original, 4)), /^BACKUP_REFUSED .*has replaced/);
   await backUp(original, 4, { continues: { mac, uuid } });
   rmSync(join(vm.repository, 'repository.json'));
   t.same(owners(), [restored, restored, original], 'also by the manifests alone');

@@ -369,7 +369,11 @@ export interface ScheduleStatus extends Schedule {
   readonly dueAt: string;
   /** When the last backup began that succeeded. */
   readonly succeededAt: string | null;
-  /** Of that backup. */
+  /** The cluster was promoted while the repository was unreachable, and has not reached it since. */
+  readonly isClaimed?: true;
+  /** As the repository has last reported them to the primary. Absent: none. */
+  readonly stoppedStandbys?: readonly { readonly cluster: string; readonly problem: string }[];
+  /** Of the last backup that succeeded. */
   readonly findings?: ArchiveFindings;
   readonly last: { readonly startedAt: string; readonly ok: boolean; readonly detail: string } | null;
 }

@@ -2,6 +2,7 @@ import { resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { json } from 'node:stream/consumers';
 
+import { machineIdentity } from '../../api/archive/repository-state.js';
 import { parseTarget } from '../../api/archive/target.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -9,7 +10,6 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { backUp } from '../../operations/archive/archive.js';
 import type { ArchiveDestination, ArchiveParams } from '../../operations/archive/archive.js';
 import { parseDigests } from '../../operations/archive/digest-channel.js';
-import { machineIdentity } from '../../operations/archive/repository-directory.js';
 import { openTarget } from '../../operations/archive/repository-link.js';
 import { baseSchema } from '../../operations/archive/repository.js';
 import { runScheduled } from '../../operations/archive/schedule.js';

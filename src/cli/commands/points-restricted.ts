@@ -8,10 +8,11 @@ import type { Retention } from '../../operations/archive/retention.js';
 import { helpRequested, parseCommandLine } from '../command.js';
 import type { Command } from '../command.js';
 import { receiveOrderOf, retentionOf, retentionOptions } from '../repository-options.js';
+import { pointsStatus } from './points-status.js';
 import { pointsList, pointsReceive, pointsSend, pointsVerify, receive } from './points.js';
 
 /** None of them removes a point, except by the retention that the target sets. */
-const allowed: readonly Command[] = [pointsList, pointsVerify, pointsSend, pointsReceive];
+const allowed: readonly Command[] = [pointsList, pointsStatus, pointsVerify, pointsSend, pointsReceive];
 
 export const pointsRestricted: Command = {
   name: 'points restricted',
@@ -31,6 +32,8 @@ export const pointsRestricted: Command = {
         'HOST_RESTRICTED',
         'this key can only add and read points; remove them on the machine that has the repository',
       );
+    if (command === pointsStatus && request.options.isTyped('via'))
+      throw new FalconError('HOST_RESTRICTED', 'this key reaches no other machine');
     const directory = requireWithin(resolve(given), request.directory);
     if (command !== pointsReceive) return command.run(directory, request.options, output);
     const order = receiveOrderOf(request.options);

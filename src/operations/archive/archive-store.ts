@@ -48,6 +48,8 @@ export interface Destination {
     /** Replaces the time that the sender states. */
     readonly createdAt?: () => string;
     fieldsOf(file: string): PointFields;
+    /** Its error discards the point. */
+    beforePublishing(): void;
   };
 }
 
@@ -166,6 +168,7 @@ class Arrival {
       }),
     };
     const digests = await writeManifest(options, description, staging.images, work);
+    repository?.beforePublishing();
     await staging.publish();
     if (repository !== undefined) this.recordChecks(digests);
     const { node, consistency = 'crash', crashReason = null } = description;

@@ -22,7 +22,7 @@ import { describePoints, reportSchema, usedBytes } from './point-list.js';
 import type { PointReport } from './point-list.js';
 import { choiceWords } from './points.js';
 import type { PointChoice } from './points.js';
-import { expiredBy, Pruner } from './prune.js';
+import { expiredBy, expiryText, Pruner } from './prune.js';
 import { lockForPruning, lockForWriting, ownerOf, whileUnpruned } from './repository-directory.js';
 import type { Retention } from './retention.js';
 import { recordRemoval } from './snapshot-index.js';
@@ -178,6 +178,8 @@ export async function removePoints(
     const catalog = new Catalog(directory);
     const points = select(catalog, which, output);
     const reports = describePoints(catalog, points);
+    if ('retention' in which && reports.length > 0)
+      output.say(`removing ${expiryText(reports.map(({ at }) => at))}`);
     const pruner = new Pruner(catalog, {
       work: new Work(stepProgress(interrupt, output), rate),
       warn: output.say,

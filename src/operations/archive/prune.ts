@@ -40,6 +40,12 @@ export function expiredBy(
   return retention === null ? [] : expired(proven, retention, isClosed).filter(({ label }) => label === null);
 }
 
+/** `times`: in ISO 8601. */
+export function expiryText(times: readonly string[]): string {
+  const count = times.length === 1 ? 'the point' : `the ${times.length} points`;
+  return `${count} of ${times.map((at) => at.replace(/\.\d+/, '')).join(', ')}`;
+}
+
 /** Its user holds both locks. Errors of all methods: BACKUP_FAILED, INTERRUPTED, those of the file system. */
 export class Pruner {
   /** As the repository is now. */

@@ -1,4 +1,4 @@
-/** The directory of a repository: whose it is, and its two locks. */
+/** The directory of a repository: whose it is, and its locks. */
 import { createHash, randomUUID } from 'node:crypto';
 import {
   existsSync,
@@ -18,12 +18,15 @@ import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
 import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { machineIdentity } from '../../api/archive/repository-state.js';
+import type { MachineIdentity } from '../../api/archive/repository-state.js';
+import type { Ownership } from '../../guest/tenure.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { syncDirectory, writeForced } from '../../lib/forced-file.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { requirePrivate, squashedOwner } from '../../lib/private.js';
+import { monotonicMs } from '../../lib/time.js';
 import { tryRemove } from './point-records.js';
 import { manifestOf, pointOfName } from './points.js';
 
@@ -31,6 +34,9 @@ const repositoryFile = 'repository.json';
 /** Whoever adds or removes points holds the first. Pruning also holds the second, as restores and verifications do. */
 const writeLock = '.lock';
 const pruneLock = '.prune-lock';
+/** Held for the moment in which the owner or the policy changes. A promotion thus never waits for a backup. */
+const stateLock = '.state-lock';
+const stateScratch = '.falcon-state';
 /** A forced command has received points here, so pruning on this machine keeps to the same retention. */
 export const closedMarker = '.falcon-closed';
 /** Only the holder of the write lock uses these names. */
@@ -43,6 +49,8 @@ const identitySchema = z.object({
   cluster: z.string(),
   /** The clusters that have owned it before. */
   former: z.array(z.string()).optional(),
+  /** Grows with each change of owner. It follows the clock, so that it still does after this file was lost. */
+  term: z.int().nonnegative().optional(),
   sha256: z.string().optional(),
 });
 type Identity = z.infer<typeof identitySchema>;
@@ -54,17 +62,6 @@ export interface Owner {
   readonly id: string | null;
   readonly cluster: string | null;
   readonly former?: readonly string[] | undefined;
-}
-
-/** What stays the same when a VM is restored, or protected again. */
-export interface MachineIdentity {
-  /** Of its first NIC. */
-  readonly mac: string;
-  readonly uuid: string | null;
-}
-
-export function machineIdentity({ mac, hardware }: QemuVmConfig): MachineIdentity {
-  return { mac, uuid: hardware?.uuid?.toLowerCase() ?? null };
 }
 
 /** Whether a point with this manifest was made in the owner's repository. */
@@ -81,6 +78,14 @@ export function ownerOf(directory: string): Owner {
     'BACKUP_INVALID',
     `${directory} is no backup repository: it has no ${repositoryFile}`,
   );
+}
+
+/** An owner that is only inferred from the points may be a former one, so it is unknown here. Errors: as `ownerOf`. */
+export function ownershipOf(directory: string): Ownership {
+  const identity = readIdentity(directory);
+  if (identity === null) return { id: ownerOf(directory).id, owner: null, former: [], term: 0 };
+  const { id, cluster, former = [], term = former.length } = identity;
+  return { id, owner: cluster, former, term };
 }
 
 export function isRepository(directory: string): boolean {
@@ -155,12 +160,39 @@ export function prepareDirectory(directory: string, id: string | null): void {
     throw refusal(`${directory} holds other files, such as ${other}; give the VM a directory of its own`);
 }
 
-/** Removes the scratch files of a killed holder. `directory` is the real path. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
-export function lockForWriting(given: string): { readonly directory: string; readonly lock: Lock } {
+/** Returns its real path. Errors: BACKUP_REFUSED, NOT_PRIVATE. */
+function requireWritable(given: string): string {
   const directory = realpathSync(given);
   requirePrivate(directory, squashedOwner(directory));
   if ((readIdentity(directory)?.version ?? 0) > versions.continued)
     throw new FalconError('BACKUP_REFUSED', `${directory} needs a newer Falcon`);
+  return directory;
+}
+
+/** Runs `change`, which may call `replaceState`, while no other does. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
+export function changingState<T>(directory: string, change: () => T): T {
+  const path = join(requireWritable(directory), stateLock);
+  const end = monotonicMs() + bounds.repositoryStateLockMs;
+  let lock: Lock | null;
+  while ((lock = takeLock(path, { anyOwner: true })) === null) {
+    if (monotonicMs() >= end) throw new FalconError('BACKUP_REFUSED', `another command holds ${path}`);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, bounds.pollMs);
+  }
+  try {
+    return change();
+  } finally {
+    lock.release();
+  }
+}
+
+/** Within `changingState`. Errors: those of the file system. */
+export function replaceState(path: string, value: object): void {
+  replaceRecord(path, `${JSON.stringify(value)}\n`, stateScratch);
+}
+
+/** Removes the scratch files of a killed holder. `directory` is the real path. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
+export function lockForWriting(given: string): { readonly directory: string; readonly lock: Lock } {
+  const directory = requireWritable(given);
   const lock = takeLock(join(directory, writeLock), { anyOwner: true });
   if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
   for (const name of Object.values(scratchFiles)) tryRemove(join(directory, name));
@@ -170,36 +202,59 @@ export function lockForWriting(given: string): { readonly directory: string; rea
 /** Returns the repository's id. `id`: the one that it must have. Errors: BACKUP_REFUSED. */
 export function requireOwner(directory: string, cluster: string, id: string | null): string {
   const known = findOwner(directory);
+  if (known?.former?.includes(cluster) === true && known.cluster !== cluster)
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      `${known.cluster} has replaced ${cluster}, and taken ${directory}; fail back with falcon standby`,
+    );
   if ((known?.cluster ?? cluster) !== cluster)
     throw new FalconError(
       'BACKUP_REFUSED',
       `${directory} holds the backups of another VM, ${known?.cluster}; if that was this VM, pass --continue`,
     );
+  const identity = { version: versions.oneOwner, id: requireId(directory, known, id), cluster };
+  const isSound = (): boolean => readIdentity(directory)?.sha256 !== undefined;
+  if (isSound()) return identity.id;
+  try {
+    if (!changingState(directory, () => isSound() || void writeIdentity(directory, identity)))
+      return identity.id;
+  } catch (error) {
+    // Pruning may yet make room.
+    if (known === null || !isLackOfRoom(error)) throw error;
+    return identity.id;
+  }
+  // A successor has written it meanwhile.
+  return requireOwner(directory, cluster, id);
+}
+
+function requireId(directory: string, known: Owner | null, id: string | null): string {
   if (id !== null && (known?.id ?? id) !== id)
     throw new FalconError(
       'BACKUP_REFUSED',
       `${directory} is another repository than the schedule's; run falcon schedule --to`,
     );
-  const identity = { version: versions.oneOwner, id: known?.id ?? id ?? randomUUID(), cluster };
-  if (readIdentity(directory)?.sha256 !== undefined) return identity.id;
-  try {
-    writeIdentity(directory, identity);
-  } catch (error) {
-    // Pruning may yet make room.
-    if (known === null || !isLackOfRoom(error)) throw error;
-  }
-  return identity.id;
+  return known?.id ?? id ?? randomUUID();
 }
 
-/** Gives the repository to another cluster of the same VM. The caller holds the write lock. Errors: BACKUP_REFUSED. */
-export function changeOwner(
-  directory: string,
-  { cluster, id }: { readonly cluster: string; readonly id: string | null },
-  { mac, uuid }: MachineIdentity,
-): void {
-  const known = findOwner(directory);
-  if (known?.cluster == null || known.cluster === cluster) return;
-  const ownId = requireOwner(directory, known.cluster, id);
+interface Successor {
+  readonly cluster: string;
+  readonly id: string | null;
+  /** It takes nothing if the repository is in a later term. Absent or null: in any. */
+  readonly term?: number | null;
+}
+
+/** Gives the repository to another cluster of the same VM. A backup that is running then fails. Errors: BACKUP_REFUSED. */
+export function changeOwner(directory: string, successor: Successor, machine: MachineIdentity): void {
+  const owner = findOwner(directory)?.cluster;
+  if (owner != null && owner !== successor.cluster)
+    changingState(directory, () => handOver(directory, successor, machine));
+}
+
+function handOver(directory: string, successor: Successor, { mac, uuid }: MachineIdentity): void {
+  const { cluster } = successor;
+  const [known, { term }] = [ownerOf(directory), ownershipOf(directory)];
+  if (known.cluster === null || known.cluster === cluster || term > (successor.term ?? term)) return;
+  const id = requireId(directory, known, successor.id);
   const newest = newestManifest(directory, (manifest) => isOwnPoint(known, manifest));
   const saved = newest && machineIdentity(newest.vm);
   // VMs in network namespaces all have the same MAC address.
@@ -209,19 +264,17 @@ export function changeOwner(
       `${directory} holds the backups of ${known.cluster}, which has another UUID or MAC address; give this VM a directory of its own`,
     );
   const former = [...(known.former ?? []).filter((one) => one !== cluster), known.cluster];
-  writeIdentity(directory, { version: versions.continued, id: ownId, cluster, former });
+  const next = Math.max(term + 1, (successor.term ?? 0) + 1, Date.now());
+  writeIdentity(directory, { version: versions.continued, id, cluster, former, term: next });
 }
 
 function writeIdentity(directory: string, identity: Identity): void {
-  replaceRecord(
-    join(directory, repositoryFile),
-    `${JSON.stringify({ ...identity, sha256: digestOf(identity) })}\n`,
-  );
+  replaceState(join(directory, repositoryFile), { ...identity, sha256: digestOf(identity) });
 }
 
 /** Atomic and durable. The caller holds the write lock. Errors: those of the file system. */
-export function replaceRecord(path: string, text: string): void {
-  const scratch = join(dirname(path), scratchFiles.record);
+export function replaceRecord(path: string, text: string, scratchName: string = scratchFiles.record): void {
+  const scratch = join(dirname(path), scratchName);
   try {
     tryRemove(scratch);
     writeForced(scratch, text, 'wx');

@@ -9,6 +9,7 @@ import type { Lock } from '../../adapters/lock.js';
 import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
 import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
+import type { MachineIdentity } from '../../api/archive/repository-state.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
@@ -23,7 +24,7 @@ import { damagedChainFile } from './damage-markers.js';
 import { describePoints, usedBytes } from './point-list.js';
 import { labelInfix, setMarker, tryRemove } from './point-records.js';
 import { historyOf, nameAt, timeOfName } from './points.js';
-import { expiredBy, Pruner } from './prune.js';
+import { expiredBy, expiryText, Pruner } from './prune.js';
 import {
   changeOwner,
   closedMarker,
@@ -34,8 +35,8 @@ import {
   prepareDirectory,
   requireOwner,
 } from './repository-directory.js';
-import type { MachineIdentity } from './repository-directory.js';
-import { timingAfter } from './retention.js';
+import { changePolicy, readPolicy } from './repository-policy.js';
+import { longerOf, timingAfter } from './retention.js';
 import type { Retention } from './retention.js';
 import { Verifier } from './verifier.js';
 import type { Context } from './verifier.js';
@@ -46,7 +47,10 @@ export interface RepositoryOrder {
   readonly id: string | null;
   /** Begin a new chain. */
   readonly full: boolean;
-  /** null: nothing is pruned. */
+  /**
+   * Of a schedule: the repository keeps this or its own retention, whichever is longer. Otherwise it applies to this backup
+   * alone, and null prunes nothing.
+   */
   readonly retention: Retention | null;
   /** The new point's label, which no other point may have. */
   readonly name?: string | undefined;
@@ -190,6 +194,7 @@ class LocalRepository implements OpenRepository {
       );
     const newest = this.points.at(-1);
     if (order.isClosed === true) await this.prepareClosed(newest);
+    else if (order.id !== null) this.recordRetention();
     await this.verify(async (verifier) => {
       if (newest?.problem === null && !order.full)
         await verifier.verifyModified(this.catalog.withBacking(newest.files));
@@ -253,6 +258,29 @@ class LocalRepository implements OpenRepository {
     if (waitMs > 0) await sleep(waitMs);
   }
 
+  /** A repository of 0.4.0 learns it from its schedule. */
+  private recordRetention(): void {
+    const { retention } = this.order;
+    try {
+      changePolicy(this.directory, (policy) => ({ ...policy, retention: policy.retention ?? retention }));
+    } catch (error) {
+      // Pruning may yet make room.
+      if (!isLackOfRoom(error)) throw error;
+    }
+  }
+
+  /** null: nothing is pruned. */
+  private expiring(): Point[] | null {
+    const { id, retention: given, isClosed } = this.order;
+    const stored = isClosed === true ? null : readPolicy(this.directory).retention;
+    const retention = id === null ? given : longerOf(stored, given);
+    if (retention === null) return null;
+    const points = expiredBy(this.catalog, retention, isClosed);
+    if (id === null && isClosed !== true && points.length > 0)
+      this.context.warn(`removing ${expiryText(points.map(({ at }) => new Date(at).toISOString()))}`);
+    return points;
+  }
+
   private label({ file }: Point): void {
     const { name } = this.order;
     if (name !== undefined && !setMarker(`${file}${labelInfix}${name}`))
@@ -275,6 +303,7 @@ class LocalRepository implements OpenRepository {
           reply: (answer) => this.digests.write(answer),
         },
         ...(this.order.isClosed === true && { createdAt: () => new Date().toISOString() }),
+        beforePublishing: () => void requireOwner(this.directory, this.order.cluster, id),
         fieldsOf: (file) => ({ repository: id, timing: timingAfter(points, timeOfName(basename(file))) }),
       },
     };
@@ -316,8 +345,8 @@ class LocalRepository implements OpenRepository {
     let lock: Lock | null = null;
     try {
       lock = lockForPruning(this.directory);
-      if (lock === null || this.order.retention === null) return;
-      const points = expiredBy(this.catalog, this.order.retention, this.order.isClosed);
+      const points = lock && this.expiring();
+      if (points === null) return;
       pruner.expire(points);
       this.pruned += points.length;
       await merge(pruner);

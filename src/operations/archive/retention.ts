@@ -111,3 +111,12 @@ function lastOf(points: readonly Timed[], count: number): Timed[] {
   }
   return points.slice(first);
 }
+
+/** Keeps what either keeps. null: that one is not known. */
+export function longerOf(one: Retention | null, other: Retention | null): Retention | null {
+  if (one === null || other === null) return one ?? other;
+  return {
+    keepDaily: Math.max(one.keepDaily, other.keepDaily),
+    keepWeekly: Math.max(one.keepWeekly, other.keepWeekly),
+  };
+}
