@@ -14,6 +14,7 @@ import { RunDelays } from '../adapters/host/run-delays.js';
 import { SpanningTree } from '../adapters/host/spanning-tree.js';
 import { TurnFiles } from '../adapters/host/turn-files.js';
 import type { EventRecord } from '../api/admin/events.js';
+import { machineIdentity } from '../api/archive/repository-state.js';
 import { diskPlaces } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import { idOf, membershipOf } from '../api/config/membership.js';
@@ -340,7 +341,9 @@ export class Parts {
     const { cluster, node, paths } = this.stored;
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
     const notify = (event: EventRecord): void => this.notifier.notify(event);
-    return new ArchiveScheduler({ engine, recorder, notify, spoken, warn, ...own });
+    const { cluster: name, vm } = this.stored.config;
+    const machine = node.vm && vm.kind === 'qemu' ? machineIdentity(vm) : null;
+    return new ArchiveScheduler({ cluster: name, machine, engine, recorder, notify, spoken, warn, ...own });
   }
 
   private makeSnapshotExchange(): SnapshotExchange {

@@ -37,6 +37,7 @@ export function startPeriodicJobs(parts: Parts, beacon: Beacon): SideJob[] {
 
   const jobs: Readonly<Record<string, (job: SideJob) => void>> = {
     'backup schedule': (job) => parts.scheduler.start(job),
+    'repository owner': (job) => parts.scheduler.owner.start(job),
     'snapshot guard': (job) => watchSnapshots(job, parts),
     'snapshot exchange': (job) => parts.snapshots.start(job),
     beacon: (job) => showGuest(job, parts, beacon),

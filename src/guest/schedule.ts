@@ -97,7 +97,8 @@ export function nextOrder(
   const kept = { ...before };
   delete kept.tenure;
   const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : now;
-  return { ...kept, view, count: (before?.count ?? 0) + 1, schedule, since, ...(tenure && { tenure }) };
+  const former = formerAfter(before, schedule, now);
+  return { ...kept, view, count: (before?.count ?? 0) + 1, schedule, since, former, ...(tenure && { tenure }) };
 }
 
 /**

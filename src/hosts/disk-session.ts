@@ -14,7 +14,7 @@ import { verdictOf } from '../api/admin/protection.js';
 import { diskPlaces, nodePaths } from '../api/directory/cluster.js';
 import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import type { StandbyRecord } from '../api/directory/standby.js';
-import { storedDiskOrigin } from '../api/directory/stored-record.js';
+import { storedDiskOrigin, storeInheritance } from '../api/directory/stored-record.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
@@ -130,6 +130,12 @@ export class DiskSession {
   setStandby(record: StandbyRecord | null): void {
     assert(record === null || this.held !== null, 'only a stopped member becomes a standby');
     storeStandbyRecord(this.directory, record);
+  }
+
+  /** Stores the repository and the schedule of a promoted site. */
+  inherit(order: Parameters<typeof storeInheritance>[1]): void {
+    assert(this.held !== null, "only a stopped member's record is changed");
+    storeInheritance(this.directory, order);
   }
 
   /** Stores what `falcon boot --from` would: the next boot is from the disks of the member with the id `server`. */

@@ -20,7 +20,7 @@ export const adminEffects: Readonly<Record<AdminMethod, Effect>> = {
   ...each('change', ['shutdown', 'power', 'restart-vm', 'boot', 'discard', 'allow-migration']),
   ...each('change', ['member', 'member-add', 'member-remove', 'recover', 'reload-peers', 'change-safety']),
   ...each('change', ['grow-disk', 'reshape', 'hot-plug', 'change-medium', 'release-medium']),
-  ...each('change', ['backup-target', 'backup-schedule']),
+  ...each('change', ['backup-target', 'backup-repository', 'backup-schedule']),
 };
 
 export const hostEffects: Readonly<Record<Exclude<HostMethod, 'ask'>, Effect>> = {

@@ -189,7 +189,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'Check with `falcon status` which member is primary, and retry when the target is in sync.',
   TRANSFER_REFUSED:
     'Choose a reachable, healthy backup. Clear a repaired fault with `falcon report --severity mended`.',
-  TWIN_RUNNING: 'Two VMs would share one address. Stop the other instance first.',
+  TWIN_RUNNING:
+    'Two VMs would share one address. Stop the other instance first. If it has replaced this one, [fail back](../operating/second-site.md#fail-back).',
   USAGE: 'See `falcon help COMMAND`.',
   VERBS_OPEN: 'Check the [RDMA](../operating/rdma.md) device, port and GID with `falcon doctor`.',
   VERIFY_ABANDONED: 'Run `falcon verify` again when no resync or failover is in progress.',

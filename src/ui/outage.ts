@@ -1,6 +1,7 @@
 /** What has become of a VM that does not serve: whether its memory is kept, and whether it will continue by itself. */
 import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import { majorityOf } from '../guest/protection.js';
+import { isRunning } from '../guest/verdict.js';
 import type { Verdict } from '../guest/verdict.js';
 import { answered } from '../operations/replicas.js';
 import type { OutageView } from './schemas.js';
@@ -19,8 +20,13 @@ const fates: Readonly<Record<NonNullable<Verdict<string>['outage']>, Fate>> = {
 };
 
 /** null: it serves. */
-export function outageUnder(primary: string, { outage: cause, members }: Verdict<string>): OutageView | null {
+export function outageUnder(primary: string, verdict: Verdict<string>): OutageView | null {
+  const { outage: cause, members, isolation } = verdict;
   if (cause === null) return null;
+  if (isolation?.replacedBy != null) {
+    const [memory, keptOn] = isRunning(verdict) ? (['kept', [primary]] as const) : (['lost', []] as const);
+    return { cause: 'replaced', memory, keptOn: [...keptOn], resumes: 'never', mayServeElsewhere: false };
+  }
   // A newer release may report a cause that this one does not know.
   const fate = (fates[cause] as Fate | undefined) ?? fates.waiting;
   const inSync = members.filter(({ standing }) => standing === 'in-sync').map(({ node }) => node);

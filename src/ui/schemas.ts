@@ -95,7 +95,7 @@ export const action = z.object({
 });
 
 const outage = z.object({
-  cause: z.enum([...outages, 'no-majority', 'no-replica']),
+  cause: z.enum([...outages, 'replaced', 'no-majority', 'no-replica']),
   memory: z
     .enum(['kept', 'replicated', 'lost', 'unknown'])
     .describe('`replicated`: a guest is kept, but no primary can confirm that it is the newest.'),

@@ -5,8 +5,12 @@ import { mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'no
 import { join } from 'node:path';
 import t from 'tap';
 
+import { machineIdentity } from '../../src/api/archive/repository-state.js';
+import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { waitUntil } from '../../src/lib/time.js';
+import { changeOwner } from '../../src/operations/archive/repository-directory.js';
+import { portAnswers } from '../../src/operations/lifecycle/reach.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { falcon } from '../support/live-cluster.js';
 import { Site } from '../support/network-suite/site.js';
@@ -177,6 +181,27 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
     await withProtection(cluster);
     t.match(await falcon('health', directory), { status: 0 });
     t.match(await falcon('points', 'verify', directory), { status: 0 });
+  });
+
+  await t.test('a site that another has replaced is cut off, and keeps its guest', async (t) => {
+    const { config } = cluster.place;
+    const sshAnswers = (): Promise<boolean> =>
+      portAnswers({ ...config, vm: { ...qemuVmOf(config), port: 22 } });
+    const { pid } = (await cluster.primary()).guest;
+    t.ok(await sshAnswers());
+    changeOwner(repository, { cluster: 'successor', id: null }, machineIdentity(qemuVmOf(config)));
+    // It makes the primary read the repository now.
+    t.match(await falcon('schedule', directory, '--every', '2h'), { status: 0 });
+    t.ok(
+      await soon(async () =>
+        /successor has replaced.*falcon standby/.test((await falcon('health', directory)).out),
+      ),
+    );
+    t.notOk(await sshAnswers());
+    t.match(await falcon('up', directory), { status: 8, err: /TWIN_RUNNING/ });
+    t.match(await falcon('schedule', directory, '--to', `vault:${repository}`, '--continue'), { status: 0 });
+    t.ok(await soon(() => sshAnswers()));
+    t.equal((await cluster.primary()).guest.pid, pid);
     t.match(await falcon('schedule', directory, '--off'), { status: 0, out: /no backups are scheduled/ });
   });
 });

@@ -41,9 +41,9 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   'src/engine': { members: [], vm: [], sessions: ['vm'], backups: ['vm'] },
   'src/api': {
     config: [],
-    directory: ['config'],
     archive: ['config'],
-    admin: ['config', 'directory'],
+    directory: ['archive', 'config'],
+    admin: ['archive', 'config', 'directory'],
     host: ['admin', 'archive', 'config', 'directory'],
   },
   'src/daemon': {
@@ -69,7 +69,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     archive: ['observe'],
     check: ['observe'],
     hardware: ['check'],
-    lifecycle: ['archive', 'check', 'hardware', 'observe'],
+    lifecycle: ['check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
     revert: ['archive', 'lifecycle', 'observe'],

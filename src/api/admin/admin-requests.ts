@@ -8,6 +8,8 @@ import { scopes, severities } from '../../guard/types.js';
 import { dayMs, fitsDays } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
 import type { GuestUsage } from '../../lib/guest-usage.js';
+import { retentionSchema } from '../archive/repository-state.js';
+import type { RepositoryState } from '../archive/repository-state.js';
 import type { AuditResult } from './audit.js';
 import { nodeSchema, timingSchema } from '../config/cluster-config.js';
 import type { ClusterConfig } from '../config/config.js';
@@ -65,6 +67,7 @@ const scheduleSchema = z
     repository: z.uuid().describe('What `backup-target` has returned.'),
     keepDaily: z.int().min(0).describe('Days whose first point is kept.'),
     keepWeekly: z.int().min(0).describe('Weeks whose first point is kept.'),
+    keepsAll: z.literal(true).optional().describe('No retention is known, so no point expires.'),
     timeOfDayMs: z
       .int()
       .min(0)
@@ -243,9 +246,24 @@ export const adminRequests = {
     }),
     result: returns<{ readonly repository: string }>('`{repository}`: its id'),
   },
+  'backup-repository': {
+    description: 'Report the state of the repository at a target that this host has accepted.',
+    params: z.object({
+      target: targetSchema.describe('As for `backup-target`.'),
+      preview: retentionSchema.optional().describe('List the points that this retention would remove.'),
+      retention: retentionSchema.optional().describe("Make this the repository's retention."),
+    }),
+    result: returns<RepositoryState>('as `falcon points status --json`'),
+  },
   'backup-schedule': {
     description: 'Set the backup schedule. Primary only.',
-    params: z.object({ schedule: scheduleSchema.nullable().describe('`null`: no backups.') }),
+    params: z.object({
+      schedule: scheduleSchema.nullable().describe('`null`: no backups.'),
+      allowTwin: z
+        .boolean()
+        .default(false)
+        .describe('Serve although another cluster has taken the repository.'),
+    }),
     result: done,
   },
   'backup-now': {

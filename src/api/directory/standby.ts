@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { z } from 'zod';
 
+import { repositoryStateSchema } from '../archive/repository-state.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, syncDirectory } from '../../lib/forced-file.js';
 
@@ -21,6 +22,10 @@ const standbySchema = z.object({
       readFrom: z.string().optional(),
     })
     .nullable(),
+  /** As of the last update, for a promotion that cannot reach it. */
+  repository: repositoryStateSchema
+    .pick({ id: true, term: true, schedule: true, retention: true })
+    .optional(),
 });
 export type StandbyRecord = z.infer<typeof standbySchema>;
 

@@ -4,8 +4,9 @@ import { join } from 'node:path';
 import { emptyRecord, isRecordEntry } from '../../guest/record.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { diskOrigin } from '../../guest/schedule.js';
-import type { DiskOrigin } from '../../guest/schedule.js';
-import { readRecord } from '../../lib/forced-file.js';
+import type { DiskOrigin, ScheduleOrder } from '../../guest/schedule.js';
+import { FalconError } from '../../lib/errors.js';
+import { readRecord, replaceFile } from '../../lib/forced-file.js';
 
 export function recordFile(nodeDirectory: string): string {
   return join(nodeDirectory, 'cluster-record.json');
@@ -19,4 +20,20 @@ export function storedRecord(nodeDirectory: string): ClusterRecord {
 /** What a backup point of this node's disks would record of their damage. Errors: CONFIG_UNREADABLE. */
 export function storedDiskOrigin(nodeDirectory: string, node: string): DiskOrigin {
   return diskOrigin(storedRecord(nodeDirectory).schedule, node);
+}
+
+/** The backup targets that an operator's command has approved on this host. */
+export function acceptedTargetsFile(nodeDirectory: string): string {
+  return join(nodeDirectory, 'backup-targets.json');
+}
+
+/** Gives a stopped replica the schedule of the site that it replaces. Errors: USAGE, CONFIG_UNREADABLE. */
+export function storeInheritance(nodeDirectory: string, schedule: ScheduleOrder): void {
+  const record = { ...storedRecord(nodeDirectory), schedule };
+  // Its own last backup was before it became a standby.
+  delete record.backupRun;
+  if (!isRecordEntry(record) || schedule.tenure === undefined)
+    throw new FalconError('USAGE', 'the schedule is not valid');
+  replaceFile(acceptedTargetsFile(nodeDirectory), JSON.stringify([schedule.tenure.target]));
+  replaceFile(recordFile(nodeDirectory), `${JSON.stringify(record)}\n`);
 }

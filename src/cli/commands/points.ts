@@ -15,7 +15,7 @@ import { nameAt } from '../../operations/archive/points.js';
 import type { PointChoice } from '../../operations/archive/points.js';
 import { serveRepository } from '../../operations/archive/repository-link.js';
 import type { RepositoryOrder } from '../../operations/archive/repository.js';
-import { readSchedule } from '../../operations/archive/schedule.js';
+import { scheduledRetention } from '../../operations/archive/schedule.js';
 import { indexSchema } from '../../operations/archive/snapshot-index.js';
 import { syncStore } from '../../operations/archive/snapshot-store.js';
 import { stateMarker } from '../../operations/archive/snapshot-sync.js';
@@ -112,7 +112,7 @@ export const pointsPrune: Command = {
     'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM, which stands for the repository of its new points.',
   options: { ...retentionOptions, ...removalOptions },
   async run(given, options, output) {
-    const retention = retentionOf(options) ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
+    const retention = retentionOf(options) ?? (isVm(given) ? await scheduledRetention(openCluster(given)) : null);
     const vm = isVm(given) ? openCluster(given) : null;
     const place = vm === null ? repositoryAt(given) : await currentRepository(vm);
     const params = { which: { retention }, dryRun: options.flag('dry-run'), rate: rateOf(options) };

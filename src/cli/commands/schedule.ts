@@ -23,7 +23,9 @@ export const schedule: Command = {
   about:
     'The primary backs the VM up at once, and then at each interval. TARGET is a directory on storage that all hosts\n' +
     'share, or one on another machine that has Falcon and that each host reaches by ssh. Named points and recent ones are\n' +
-    'kept too. An option that is left out keeps its value; without any, it shows the schedule.',
+    'kept too. An option that is left out keeps its value; without any, it shows the schedule.\n\n' +
+    'The retention is stored in the repository, and the defaults are for an empty one. The command lists the points that a\n' +
+    'shorter retention will remove.',
   options: {
     to: { type: 'string', value: 'TARGET', help: 'a directory, or [USER@]HOST:/DIRECTORY' },
     ...continueOption,

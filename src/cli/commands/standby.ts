@@ -4,7 +4,7 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { serveStandbyMetrics } from '../../metrics/standby.js';
 import type { StandbySample } from '../../metrics/standby.js';
-import { followRepository, updateStandby } from '../../operations/revert/standby.js';
+import { followRepository, updateAndReport } from '../../operations/revert/standby.js';
 import type { Command, Options, Output } from '../command.js';
 import { consentTo } from '../consent.js';
 
@@ -28,9 +28,9 @@ export const standby: Command = {
     const interrupt = new Interrupt();
     try {
       if (from !== null)
-        await updateStandby(directory, { from: parseTarget(from), confirm }, interrupt, output);
+        await updateAndReport(directory, { from: parseTarget(from), confirm }, interrupt, output);
       if (options.flag('follow')) await follow(directory, endpoint, interrupt, output);
-      else if (from === null) await updateStandby(directory, null, interrupt, output);
+      else if (from === null) await updateAndReport(directory, null, interrupt, output);
     } finally {
       interrupt.dispose();
     }

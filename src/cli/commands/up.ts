@@ -17,7 +17,10 @@ export const up: Command = {
     foreground: { type: 'boolean', help: 'stay in the foreground, and stop the cluster on ctrl-C' },
     'no-wait': { type: 'boolean', help: 'do not wait until the cluster serves' },
     'allow-twin': { type: 'boolean', help: 'start a restored VM although its original runs, or the reverse' },
-    promote: { type: 'boolean', help: 'start a standby at its newest point, and end its updates' },
+    promote: {
+      type: 'boolean',
+      help: 'start a standby at its newest point, with the repository and its schedule',
+    },
   },
   async run(directory, options, output) {
     const [node, allowTwin] = [options.value('node'), options.flag('allow-twin')];

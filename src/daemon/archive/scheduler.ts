@@ -5,17 +5,21 @@
  * The record comes from other members. So a host writes only to a target that its list of allowed paths names or, without a list,
  * that an operator's command has checked on it.
  */
-import { join } from 'node:path';
-
 import type { EventRecord } from '../../api/admin/events.js';
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { AllowedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
+import { askRepository } from '../../api/archive/ask-repository.js';
+import { retentionIn } from '../../api/archive/repository-state.js';
+import type { RepositoryState } from '../../api/archive/repository-state.js';
+import { acceptedTargetsFile } from '../../api/directory/stored-record.js';
 import { parseTarget } from '../../api/archive/target.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import { dueAt, formerAfter, lastRunOf, later, stateOf } from '../../guest/schedule.js';
+import { dueAt, lastRunOf, later, nextOrder, stateOf, tenureOf } from '../../guest/schedule.js';
 import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
+import { isUnsettled } from '../../guest/tenure.js';
+import type { Tenure } from '../../guest/tenure.js';
 import { isRunning } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
@@ -26,10 +30,12 @@ import type { Warn } from '../../lib/side-job.js';
 import { scheduleProtocol } from '../../wire/engine-mail.js';
 import { refusedJob, startArchiveJob } from './job.js';
 import type { ArchiveJob, JobOutcome } from './job.js';
+import { OwnerWatch } from './owner-watch.js';
+import type { OwnerWatchPorts } from './owner-watch.js';
 import { demandDone } from '../state/cluster-record.js';
 import type { Recorder } from '../observe/recorder.js';
 
-export interface SchedulerPorts {
+export interface SchedulerPorts extends Pick<OwnerWatchPorts, 'cluster' | 'machine'> {
   readonly engine: ReplicaEngine;
   readonly recorder: Pick<Recorder, 'record'>;
   /** Runs `guard.notify`. */
@@ -44,6 +50,7 @@ export interface SchedulerPorts {
 }
 
 export class ArchiveScheduler {
+  readonly owner: OwnerWatch;
   private readonly writes = new Serial();
   private readonly ports: SchedulerPorts;
   private readonly checkedFile: string;
@@ -62,6 +69,7 @@ export class ArchiveScheduler {
 
   readonly handlers: AdminHandlers = {
     'backup-target': (params) => this.check(params),
+    'backup-repository': (params) => this.inspect(params),
     'backup-schedule': (params) => this.set(params),
     'backup-now': ({ full }) => ({ startedAt: new Date(this.runNow(full)).toISOString() }),
   };
@@ -69,7 +77,12 @@ export class ArchiveScheduler {
   constructor(ports: SchedulerPorts) {
     this.ports = ports;
     this.processes = new SideJob('backup', ports.warn);
-    this.checkedFile = join(ports.nodeDirectory, 'backup-targets.json');
+    this.checkedFile = acceptedTargetsFile(ports.nodeDirectory);
+    this.owner = new OwnerWatch({
+      ...ports,
+      whyRefused: (target) => this.whyRefused(target),
+      onReplaced: (successor, target) => this.announceReplaced(successor, target),
+    });
   }
 
   /** null: there is no schedule. */
@@ -79,8 +92,13 @@ export class ArchiveScheduler {
     const [run, now] = [this.lastRun(schedule), Date.now()];
     const time = (at: number): string => new Date(at).toISOString();
     if (this.refusal?.target !== schedule.target) this.whyRefused(schedule.target);
+    const stoppedStandbys = (this.owner.state?.standbys ?? []).flatMap(({ cluster, problem }) =>
+      problem === null ? [] : [{ cluster, problem }],
+    );
     return {
       ...schedule,
+      ...(this.tenure?.isClaimed === true && { isClaimed: true }),
+      ...(stoppedStandbys.length > 0 && { stoppedStandbys }),
       state: stateOf(schedule, since, run, now),
       accepted: this.refusal?.why === null,
       runningSince: this.running && time(this.running.startedAt),
@@ -100,6 +118,24 @@ export class ArchiveScheduler {
     return this.ports.engine.vm.record.current.schedule?.schedule ?? null;
   }
 
+  private get tenure(): Tenure | null {
+    return tenureOf(this.ports.engine.vm.record.current.schedule);
+  }
+
+  /** null: the repository is this cluster's, as far as it knows. */
+  private get whyNotOwner(): string | null {
+    const { successor } = this.owner;
+    if (successor !== null) return `${successor} has replaced this site; see falcon health`;
+    return this.tenure?.isClaimed === true ? `this site has yet to take ${this.tenure.target}` : null;
+  }
+
+  private announceReplaced(successor: string, target: string): void {
+    const { recorder, notify } = this.ports;
+    const detail = `${successor} has replaced this site, so the VM no longer serves here`;
+    const reason = `it has taken ${target}`;
+    notify(recorder.record({ source: 'replica', event: 'backup', detail, reason, failed: true }));
+  }
+
   private lastRun(schedule: Schedule): ArchiveRun | null {
     return lastRunOf(schedule, later(this.ports.engine.vm.record.current.backupRun, this.outcome));
   }
@@ -111,6 +147,7 @@ export class ArchiveScheduler {
     if (!leads || running?.repository !== schedule?.repository) running?.job.abort();
     if (!leads || schedule === null) return;
     this.publish();
+    if (this.whyNotOwner !== null) return;
     const [verdict, now] = [engine.vm.verdict(), Date.now()];
     // An initial sync or a failover comes first.
     const isSettled =
@@ -134,18 +171,21 @@ export class ArchiveScheduler {
     if (this.ports.engine.role !== 'primary')
       throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
     if (schedule === null) throw new FalconError('BACKUP_REFUSED', 'the VM has no schedule');
+    const why = this.whyNotOwner;
+    if (why !== null) throw new FalconError('BACKUP_REFUSED', why);
     if (running !== null) throw new FalconError('BACKUP_REFUSED', 'the scheduled backup is running');
     return this.run(schedule, full);
   }
 
   private run(schedule: Schedule, full: boolean): number {
     const { engine, directory, node } = this.ports;
-    const { target, repository, keepDaily, keepWeekly, rateMiBPerSecond } = schedule;
+    const { target, repository, rateMiBPerSecond } = schedule;
+    const kept = retentionIn(schedule);
     const [startedAt, view] = [Date.now(), engine.core.status.view];
     const why = this.whyRefused(target);
     const words = [
       ...[directory, '--json', `--repository=${target}`, `--repository-id=${repository}`],
-      ...[`--keep-daily=${keepDaily}`, `--keep-weekly=${keepWeekly}`],
+      ...(kept === null ? [] : [`--keep-daily=${kept.keepDaily}`, `--keep-weekly=${kept.keepWeekly}`]),
       ...(rateMiBPerSecond === undefined ? [] : [`--rate=${rateMiBPerSecond}M`]),
       // Hosts need no ssh access to each other.
       ...(engine.vm.verdict()?.outage === 'stopped' ? [] : ['--node', node]),
@@ -234,24 +274,45 @@ export class ArchiveScheduler {
     this.checks--;
     if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));
     // That of the schedule stays accepted, since this one may never be set.
-    const kept = this.checkedTargets().filter((one) => one === this.schedule?.target && one !== target);
+    const used: unknown[] = [this.schedule?.target, this.tenure?.target];
+    const kept = this.checkedTargets().filter((one) => used.includes(one) && one !== target);
     await this.writes.run(() => replaceFileAsync(this.checkedFile, JSON.stringify([...kept, target])));
     this.refusal = null;
     return { repository: detail };
   }
 
+  /** Errors: BACKUP_REFUSED, those of askRepository. */
+  private async inspect({
+    target,
+    preview,
+    retention,
+  }: AdminParams<'backup-repository'>): Promise<RepositoryState> {
+    const { cluster } = this.ports;
+    const why = this.whyRefused(target);
+    if (why !== null) throw new FalconError('BACKUP_REFUSED', why);
+    const typed = retention && { cluster, retention: { ...retention, isTyped: true } };
+    return askRepository(target, { preview, ...typed });
+  }
+
   /** Errors: NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
-  private async set({ schedule }: AdminParams<'backup-schedule'>): Promise<object> {
+  private async set({ schedule, allowTwin }: AdminParams<'backup-schedule'>): Promise<object> {
     const { engine } = this.ports;
     if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
     if (this.ports.spoken() < scheduleProtocol)
       throw new FalconError('CHANGE_REFUSED', 'a member runs an older release, or has not been heard from');
     const { view } = engine.core.status;
     const before = engine.vm.record.current.schedule;
-    const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : Date.now();
-    const former = formerAfter(before, schedule, Date.now());
-    const order = { ...before, view, count: (before?.count ?? 0) + 1, schedule, since, former };
+    const tenure = allowTwin ? null : tenureWith(schedule, this.tenure);
+    const order = nextOrder(before, { schedule, tenure }, view, Date.now());
     demandDone(await engine.vm.record.commit({ schedule: order }, view), 'CHANGE_REFUSED');
+    this.processes.run(() => this.owner.look());
     return {};
   }
+}
+
+/** No change of the schedule lets a replaced site serve. A claim ends when the site moves to another repository. */
+function tenureWith(schedule: Schedule | null, known: Tenure | null): Tenure | null {
+  if (known !== null && schedule?.repository === known.repository)
+    return { ...known, target: schedule.target };
+  return known?.successor !== undefined || (schedule === null && isUnsettled(known)) ? known : null;
 }

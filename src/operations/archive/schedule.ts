@@ -1,10 +1,15 @@
 /** Setting a VM's backup schedule, and running it at once. The primary's daemon does the rest (src/daemon/archive/scheduler.ts). */
+import { isDeepStrictEqual } from 'node:util';
+
+import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { keepingOf, retentionIn } from '../../api/archive/repository-state.js';
+import type { RepositoryState } from '../../api/archive/repository-state.js';
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { fitsDays, later } from '../../guest/schedule.js';
+import { fitsDays } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -14,9 +19,14 @@ import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { listed } from '../../lib/names.js';
 import { findingTexts } from '../observe/schedule-text.js';
+import { storedOrder } from '../observe/stored-order.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.js';
 import { patientStatus } from './archive-source.js';
+import { expiryText } from './prune.js';
+import { repositoryStatus } from './repository-status.js';
+import { longerOf } from './retention.js';
+import type { Retention } from './retention.js';
 
 /** null: as it is, or the default. */
 export interface ScheduleChange {
@@ -36,32 +46,37 @@ function findPrimary(place: OpenCluster): Promise<ReplicaStatus> {
   return requirePrimary(place, 'CHANGE_REFUSED', 'there is no primary; see falcon status');
 }
 
-/** Errors: USAGE, BACKUP_REFUSED, HOST_RESTRICTED, CHANGE_REFUSED, DAEMON_UNREACHABLE. */
+/** Errors: USAGE, BACKUP_REFUSED, HOST_RESTRICTED, CHANGE_REFUSED, DAEMON_UNREACHABLE, those of askRepository. */
 export async function setSchedule(place: OpenCluster, change: ScheduleChange, output: Output): Promise<void> {
   const { vm } = place.config;
   if (vm.kind !== 'qemu' || vm.disks.length === 0)
     throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
   const { node, schedule: before } = await findPrimary(place);
-  const settings = settingsAfter(change, before ?? scheduleDefaults);
+  // A mistake shows before the repository is taken.
+  cadenceAfter(change, before ?? scheduleDefaults);
   const where =
     change.target === null
       ? before
       : await checkTarget(place, change.target, change.continues === true, output);
   if (where === undefined) throw new FalconError('USAGE', 'the VM has no schedule yet; --to sets its target');
-  const schedule: Schedule = { target: where.target, repository: where.repository, ...settings };
+  const { target, repository } = where;
+  const inspect: Inspect = (params) =>
+    place.host(node).ask('backup-repository', { target, ...params }, { timeoutMs: bounds.hostFactsMs });
+  const needsState = (change.target ?? change.keepDaily ?? change.keepWeekly) !== null;
+  const state = needsState ? await inspect({}) : null;
+  const cadence = cadenceAfter(change, before ?? state?.schedule ?? scheduleDefaults);
+  const known = state === null ? retentionIn(before!) : presentRetention(state, before);
+  const retention = retentionAfter(change, known);
+  if (state !== null && retention !== null) await storeRetention(inspect, state, retention, output);
+  const schedule: Schedule = { target, repository, ...cadence, ...keepingOf(retention) };
   await place.host(node).ask('backup-schedule', { schedule }, { timeoutMs: boundsOf(place).adminSlowMs });
-  const kept = (await patientStatus(place, node)).schedule;
-  if (kept?.timeOfDayMs !== settings.timeOfDayMs || kept?.rateMiBPerSecond !== settings.rateMiBPerSecond)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      `${node} runs an older release, and has set the schedule without --at and --rate`,
-    );
 }
 
-type Settings = Omit<Schedule, 'target' | 'repository'>;
+type Inspect = (params: Omit<AdminInput<'backup-repository'>, 'target'>) => Promise<RepositoryState>;
+type Cadence = Pick<Schedule, 'everyMs' | 'timeOfDayMs' | 'rateMiBPerSecond'>;
 
 /** Errors: USAGE. */
-function settingsAfter(change: ScheduleChange, before: Settings): Settings {
+function cadenceAfter(change: ScheduleChange, before: Cadence): Cadence {
   const everyMs = change.everyMs ?? before.everyMs;
   const timeOfDayMs = change.timeOfDayMs ?? before.timeOfDayMs ?? 'none';
   const rateMiBPerSecond = change.rateMiBPerSecond ?? before.rateMiBPerSecond ?? 'none';
@@ -72,11 +87,45 @@ function settingsAfter(change: ScheduleChange, before: Settings): Settings {
     );
   return {
     everyMs,
-    keepDaily: change.keepDaily ?? before.keepDaily,
-    keepWeekly: change.keepWeekly ?? before.keepWeekly,
     ...(timeOfDayMs !== 'none' && { timeOfDayMs }),
     ...(rateMiBPerSecond !== 'none' && { rateMiBPerSecond }),
   };
+}
+
+/** null: none is known. A repository without points takes that of the VM's former one, or the default. */
+export function presentRetention(
+  { id, retention, hasPoints }: RepositoryState,
+  before: Schedule | undefined,
+): Retention | null {
+  const own = before === undefined ? null : retentionIn(before);
+  if (before?.repository === id) return longerOf(retention, own);
+  const { keepDaily, keepWeekly } = scheduleDefaults;
+  return retention ?? (hasPoints ? null : (own ?? { keepDaily, keepWeekly }));
+}
+
+/** A count that is neither typed nor known removes nothing. */
+export function retentionAfter(
+  { keepDaily, keepWeekly }: Pick<ScheduleChange, keyof Retention>,
+  known: Retention | null,
+): Retention | null {
+  if (keepDaily === null && keepWeekly === null) return known;
+  const rest = keepingOf(known);
+  return { keepDaily: keepDaily ?? rest.keepDaily, keepWeekly: keepWeekly ?? rest.keepWeekly };
+}
+
+/** Errors: BACKUP_REFUSED. */
+async function storeRetention(
+  inspect: Inspect,
+  state: RepositoryState,
+  retention: Retention,
+  output: Output,
+): Promise<void> {
+  if (isDeepStrictEqual(state.retention, retention)) return;
+  const { expiring = [] } = state.hasPoints ? await inspect({ preview: retention }) : {};
+  if (expiring.length > 0) output.say(`with this retention, the next backup removes ${expiryText(expiring)}`);
+  const { owner, retention: stored } = await inspect({ retention });
+  if (!isDeepStrictEqual(stored, retention))
+    throw new FalconError('BACKUP_REFUSED', `the repository belongs to ${owner}, which sets its retention`);
 }
 
 /** The points stay. Errors: CHANGE_REFUSED, DAEMON_UNREACHABLE. */
@@ -139,19 +188,9 @@ export async function readSchedule(
 }
 
 /** As the hosts that can be reached have stored it; null: they have none. */
-async function storedSchedule({
-  config,
-  host,
-}: OpenCluster): Promise<(Schedule & { readonly node: string }) | null> {
-  const asked = await Promise.allSettled(
-    config.nodes.map(async (node) => ({ node, order: (await host(node.name).targets()).schedule })),
-  );
-  const answers = asked.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []));
-  const schedule = answers.map(({ order }) => order).reduce(later, undefined)?.schedule ?? null;
-  const nodes = answers.map(({ node }) => node);
-  return (
-    schedule && { ...schedule, node: (nodes.find(isHere) ?? nodes.find(({ vm }) => vm) ?? nodes[0]!).name }
-  );
+async function storedSchedule(place: OpenCluster): Promise<(Schedule & { readonly node: string }) | null> {
+  const stored = await storedOrder(place);
+  return stored?.order.schedule == null ? null : { ...stored.order.schedule, node: stored.node.name };
 }
 
 /** `host`: the ssh destination of a host that has the directory; null: this machine has. Errors: USAGE, DAEMON_UNREACHABLE. */
@@ -208,4 +247,12 @@ export async function runScheduled(place: OpenCluster, full: boolean, output: Ou
   } finally {
     interrupt.dispose();
   }
+}
+
+/** What a pruning of the schedule's repository keeps; null: all. Errors: DAEMON_UNREACHABLE, those of repositoryStatus. */
+export async function scheduledRetention(place: OpenCluster): Promise<Retention | null> {
+  const schedule = await readSchedule(place);
+  if (schedule === null) return null;
+  const { retention } = await repositoryStatus(await scheduledTarget(place));
+  return longerOf(retention, retentionIn(schedule));
 }

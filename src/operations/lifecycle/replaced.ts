@@ -1,49 +1,74 @@
-/** Keeps a site that a promoted standby has replaced from starting beside it. */
-import { setTimeout } from 'node:timers/promises';
-
-import { hasRunningGuest } from '../../api/admin/protection.js';
-import type { BackupManifest } from '../../api/archive/manifest.js';
-import { parseTarget } from '../../api/archive/target.js';
+/** Commands at a site that another has replaced. Its daemons isolate the VM in any case (src/daemon/archive/owner-watch.ts). */
+import { askRepository } from '../../api/archive/ask-repository.js';
+import { boundsOf } from '../../api/config/timeouts.js';
+import { tenureOf } from '../../guest/schedule.js';
+import { successorOf } from '../../guest/tenure.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
-import { FalconError } from '../../lib/errors.js';
-import { openPoint } from '../archive/point-link.js';
-import { Work } from '../archive/work.js';
-import { answered, fetchAll } from '../replicas.js';
-import { originOf } from './twins.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { waitUntil } from '../../lib/time.js';
+import { failbackText, readStandby } from '../observe/standby.js';
+import { storedOrder } from '../observe/stored-order.js';
+import type { Output } from '../output.js';
+import { fetchAll, primaryOf } from '../replicas.js';
+import { transient } from './vm-power.js';
 
-/**
- * Before a stopped cluster starts. If another cluster has continued its repository, that one has replaced it. A repository
- * that does not respond soon keeps no VM from starting. Errors: TWIN_RUNNING.
- */
-export async function refuseReplaced(place: OpenCluster): Promise<void> {
-  const { directory, config } = place;
-  const late = setTimeout(bounds.replacedCheckMs, null, { ref: false });
-  const newest = await Promise.race([newestManifest(place).catch(() => null), late]);
-  if (newest === null || newest.cluster === config.cluster) return;
-  // Its predecessor's points are the newest until it has made one itself.
-  const origin = originOf(directory);
-  if (newest.cluster === origin?.from && newest.createdAt <= (origin.promotedAt ?? newest.createdAt)) return;
-  if (answered(await fetchAll(place)).some(hasRunningGuest)) return;
-  throw new FalconError(
+export interface Replacement {
+  readonly successor: string;
+  /** The repository that it has taken. */
+  readonly target: string;
+}
+
+/** null: it has not been replaced, as far as its hosts know and its repository reports within seconds. */
+export async function findReplacement(place: OpenCluster): Promise<Replacement | null> {
+  const stored = await storedOrder(place);
+  const tenure = tenureOf(stored?.order);
+  if (stored === null || tenure === null) return null;
+  const { target } = tenure;
+  const how = { timeoutMs: bounds.replacedCheckMs, host: isHere(stored.node) ? null : stored.node.ssh };
+  const found = await askRepository(target, {}, how).catch(() => null);
+  const successor = successorOf(place.config.cluster, tenure, found);
+  // A standby has a refusal of its own.
+  return successor === null || (await readStandby(place)) !== null ? null : { successor, target };
+}
+
+export function replacedError({ directory }: OpenCluster, { successor, target }: Replacement): FalconError {
+  return new FalconError(
     'TWIN_RUNNING',
-    `${newest.cluster} has continued its repository, last at ${newest.createdAt}; fail back with falcon standby, or pass --allow-twin`,
+    `${successor} has continued its repository; to ${failbackText(directory, target)}`,
   );
 }
 
-/** In the repository of the schedule that the first host to respond has stored; null: it has none. */
-async function newestManifest({ config, host }: OpenCluster): Promise<BackupManifest | null> {
-  const servers = config.nodes.filter(({ vm }) => vm);
-  const { node, schedule } = await Promise.any(
-    servers.map(async (node) => ({ node, schedule: (await host(node.name).targets()).schedule?.schedule })),
-  );
-  if (schedule == null) return null;
-  const repository = { target: parseTarget(schedule.target), host: isHere(node) ? null : node.ssh };
-  const point = await openPoint(repository, undefined, {
-    work: new Work(() => undefined),
-    warn: () => undefined,
-  });
-  point.close();
-  return point.manifest;
+/** Before a command starts the VM, or changes its disks. Errors: TWIN_RUNNING. */
+export async function refuseReplaced(place: OpenCluster): Promise<void> {
+  const replacement = await findReplacement(place);
+  if (replacement !== null) throw replacedError(place, replacement);
+}
+
+/** For `--allow-twin`: the cluster abandons its repository, and serves beside its successor. Errors: START_FAILED, INTERRUPTED. */
+export async function leaveRepository(
+  place: OpenCluster,
+  { successor, target }: Replacement,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const { primaryWaitMs: timeoutMs, pollMs: everyMs, adminSlowMs } = boundsOf(place);
+  const hasLeft = async (): Promise<boolean> => {
+    interrupt.check();
+    const primary = primaryOf(await fetchAll(place));
+    if (primary === null) return false;
+    try {
+      const params = { schedule: null, allowTwin: true };
+      await place.host(primary.node).ask('backup-schedule', params, { timeoutMs: adminSlowMs });
+      return true;
+    } catch (error) {
+      if (transient.includes(asFalconError(error).code)) return false;
+      throw error;
+    }
+  };
+  if (!(await waitUntil(hasLeft, { timeoutMs, everyMs })))
+    throw new FalconError('START_FAILED', 'there is no primary to end its schedule');
+  output.say(`warning: ${successor} keeps ${target}, so this VM no longer has a schedule`);
 }

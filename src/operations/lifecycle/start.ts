@@ -19,9 +19,10 @@ import { nameOfVm } from '../known-vms.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
-import { fetchAll } from '../replicas.js';
+import { answered, fetchAll } from '../replicas.js';
 import { pinSlots } from '../hardware/shape-sync.js';
-import { refuseReplaced } from './replaced.js';
+import { findReplacement, leaveRepository, replacedError } from './replaced.js';
+import type { Replacement } from './replaced.js';
 import { stopReplicas } from './stop.js';
 import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn } from './vm-power.js';
@@ -48,14 +49,17 @@ export async function startCluster(
   const place = !hasMachines(found) && (await pinSlots(found)) ? withHosts(loadCluster(directory)) : found;
   keepLastGood(place);
   for (const text of describeIgnored(place.config)) output.say(`warning: ${text}`);
-  const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
-  if (name === null && !allowTwin) await refuseReplaced(place);
+  const node = name === null ? null : nodeNamed(place.config, name);
+  const replacement = node === null ? await findReplacement(place) : null;
+  if (replacement !== null && !allowTwin) throw replacedError(place, replacement);
+  const started: Started = { place, node, replacement };
   await refuseTwin(place, allowTwin, output);
   if (hasMachines(place)) {
     if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
     return startMachines(started, noWait, output);
   }
-  if (name === null && !foreground && isPoweredOff(await fetchAll(place)))
+  const rows = name === null && !foreground ? await fetchAll(place) : [];
+  if (isPoweredOff(rows) || (replacement !== null && answered(rows).length > 0))
     return startMachines(started, noWait, output);
   await refuseSecondStart(place, nodesOf(started));
   const isCold = place.config.nodes.every((node) => findDaemon(place.directory, node.name) === null);
@@ -76,6 +80,8 @@ export async function startCluster(
 interface Started {
   readonly place: OpenCluster;
   readonly node: NodeConfig | null;
+  /** The operator has allowed it to serve although it was replaced. */
+  readonly replacement?: Replacement | null;
 }
 
 type Daemons = HostResult<'launch'>;
@@ -185,11 +191,12 @@ export function awaitService(place: OpenCluster, interrupt: Interrupt, output: O
 
 /** Waits for what was started, and reports the outcome. */
 async function tellService(
-  { place, node }: Started,
+  { place, node, replacement = null }: Started,
   noWait: boolean,
   interrupt: Interrupt,
   output: Output,
 ): Promise<number> {
+  if (replacement !== null) await leaveRepository(place, replacement, interrupt, output);
   if (node === null) await powerOn(place, interrupt);
   if (noWait) {
     output.out(`${node?.name ?? nameOfVm(place)} is starting`);

@@ -21,14 +21,12 @@ const originSchema = z.object({
   from: z.string(),
   /** An operator has allowed it to run beside that one. */
   allowTwin: z.boolean(),
-  /** When this cluster last took that one's place as a promoted standby, in ISO 8601. */
-  promotedAt: z.string().optional(),
 });
 type Origin = z.infer<typeof originSchema>;
 
 const originFile = 'restored.json';
 
-const off: readonly VmState[] = ['down', 'stopped', 'standby'];
+const off: readonly VmState[] = ['down', 'stopped', 'standby', 'replaced'];
 const uncertain: readonly VmState[] = ['unknown', 'invalid'];
 
 export function writeOrigin(directory: string, origin: Origin): void {

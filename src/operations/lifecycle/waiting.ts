@@ -63,6 +63,8 @@ export async function waitForService(
     interrupt.check();
     const rows = await fetchAll(place);
     const primary = primaryOf(rows);
+    const replaced = replacedWait(place, rows);
+    if (replaced !== null) return replaced;
     const blocked = bridges.awaited(rows);
     if (blocked !== null) end = Math.max(end, monotonicMs() + boundsOf(place).primaryWaitMs);
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
@@ -102,6 +104,13 @@ export async function waitForService(
   }
 }
 
+/** Another site has replaced this one, so the VM will not serve. */
+function replacedWait(place: OpenCluster, rows: readonly StatusRow[]): Waited | null {
+  const primary = primaryOf(rows);
+  if (primary === null || verdictOf(primary).isolation?.replacedBy == null) return null;
+  return { text: healthLine(healthOf(place, rows)), code: exitCodes.refused, rows };
+}
+
 /** Whether `vm.ready` has yet to hold. Guests that boot on the backups get `vm.quorumReadyWaitMs` from `readyAt`. */
 function isBooting(
   { config: { vm } }: OpenCluster,
@@ -136,6 +145,8 @@ export async function waitForReplica(
     const rows = await fetchAll(place);
     const own = rows.filter((row) => row.node === node.name);
     await failIfOneEnded(place, own);
+    const replaced = replacedWait(place, rows);
+    if (replaced !== null) return replaced;
     const [status] = answered(own);
     const { role, guest, primary } = status ?? {
       role: 'no answer',

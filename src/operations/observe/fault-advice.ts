@@ -76,7 +76,8 @@ export function verdictAdvice(sighting: Sighting, status: ReplicaStatus): Advice
   const { outage, members } = verdict;
   const repair = (among: readonly Member[]): Advice | null => memberAdvice(sighting, status, verdict, among);
   if (outage === 'stopped') return run(sighting, 'up');
-  if (outage === 'booting' || outage === 'failover') return watch(sighting);
+  if (outage === 'booting' || outage === 'failover' || verdict.isolation !== undefined)
+    return watch(sighting);
   if (outage === 'blocked') return repair(members) ?? watch(sighting);
   if (outage === null && verdict.disksDiffer !== undefined)
     // It repairs what it can, and otherwise explains how to find out whose disk is right.

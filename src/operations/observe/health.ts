@@ -8,6 +8,7 @@ import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { weakSettingsOf } from '../../api/config/weak-settings.js';
 import { majorityOf } from '../../guest/protection.js';
+import { isRunning } from '../../guest/verdict.js';
 import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -23,8 +24,9 @@ import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
-import { readStandby, standbyText } from './standby.js';
+import { failbackText, readStandby, standbyText } from './standby.js';
 import type { StandbyStatus } from './standby.js';
+import { storedOrder } from './stored-order.js';
 import { concerns, faultsText, leaderOf } from './survival.js';
 import { awaitedNames, queuedText, resyncText } from './wait-reasons.js';
 
@@ -43,6 +45,8 @@ export interface Health {
   readonly weakSettings?: readonly string[];
   /** The paths between members that are down, also given in `reason`. Absent: none. */
   readonly deadPaths?: readonly string[];
+  /** The cluster that has taken this one's repository, also given in `reason`. Absent: none is known to have. */
+  readonly replacedBy?: string;
   /** The cluster is a standby, also given in `reason`. Absent: it is none. */
   readonly standby?: StandbyStatus;
 }
@@ -115,6 +119,12 @@ async function judgeSilence(cluster: OpenCluster, rows: readonly StatusRow[]): P
   const majority = majorityOf(rows.length);
   // Without a majority nobody serves, whatever has become of the others.
   if (fates.filter((fate) => fate !== 'unknown').length < majority) return healthOf(cluster, rows);
+  const reached = cluster.config.nodes.filter(({ name }) =>
+    rows.some((row, i) => row.node === name && fates[i] !== 'unknown'),
+  );
+  const { successor: replacedBy, target: repository = '' } =
+    (await storedOrder(cluster, reached))?.order.tenure ?? {};
+  if (replacedBy !== undefined) return replacedHealth(cluster, 'STOPPED', { replacedBy, repository }, false);
   const start = run(cluster, 'up');
   if (fates.filter((fate) => fate === 'stopped').length >= majority)
     return { state: 'STOPPED', reason: 'the replicas were stopped', ...advised(start) };
@@ -143,6 +153,10 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   if (primary === null || (primary.view < newest.view && !verdictOf(primary).serving))
     return withoutPrimary(sighting, newest);
   const verdict = verdictOf(primary);
+  if (verdict.isolation?.replacedBy != null) {
+    const { replacedBy, repository } = verdict.isolation;
+    return replacedHealth(place, healthStateOf(verdict), { replacedBy, repository }, isRunning(verdict));
+  }
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
@@ -191,6 +205,17 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     ...(deadPaths.length > 0 && { deadPaths }),
     ...(weakSettings.length > 0 && { weakSettings }),
   };
+}
+
+function replacedHealth(
+  { directory }: ClusterPlace,
+  state: HealthState,
+  { replacedBy, repository }: { readonly replacedBy: string; readonly repository: string },
+  hasGuest: boolean,
+): Health {
+  const fate = hasGuest ? 'the guest here runs, cut off from the network' : 'the VM does not boot here';
+  const reason = `${replacedBy} has replaced this site and taken its repository, so ${fate}`;
+  return { state, reason, action: `To ${failbackText(directory, repository)}`, remedy: null, replacedBy };
 }
 
 async function fateOf(cluster: OpenCluster, row: StatusRow): Promise<'stopped' | 'absent' | 'unknown'> {
@@ -246,9 +271,11 @@ function electionsText(rows: readonly StatusRow[], { detection }: ReplicaStatus)
   return `${count} unplanned elections in ${bounds.electionsWindowMs / 60_000} minutes${lease}`;
 }
 
-function outageText(what: string, primary: ReplicaStatus, { outage, members }: Verdict<string>): string {
+function outageText(what: string, primary: ReplicaStatus, verdict: Verdict<string>): string {
+  const { outage, members, isolation } = verdict;
   if (outage === 'stopped')
     return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down, or for its host' : 'powered itself off'}`;
+  if (isolation !== undefined) return `${what} waits a few seconds for its repository to confirm this site`;
   if (outage === 'held')
     return `output is held until a backup is in sync (output.whenUnprotected)${because(members)}`;
   if (outage === 'booting') return `${what} is starting${because(members)}`;

@@ -17,6 +17,7 @@ export type VmState =
   | 'no-primary'
   | 'down'
   | 'standby'
+  | 'replaced'
   | 'unknown'
   | 'invalid';
 
@@ -42,11 +43,7 @@ export async function inspectVm(vm: KnownVm): Promise<ListedVm> {
     const isStandby = answered(rows).length === 0 && (await readStandby(place, rows)) !== null;
     return {
       ...vm,
-      state: isStandby
-        ? 'standby'
-        : verdict === null
-          ? stateWithoutPrimary(rows)
-          : (verdict.outage ?? 'serving'),
+      state: isStandby ? 'standby' : verdict === null ? stateWithoutPrimary(rows) : stateUnder(verdict),
       tolerated: verdict?.serving === true ? verdict.tolerated : null,
       replicas: { answering: answered(rows).length, configured: rows.length },
       address: place.config.vm.kind === 'qemu' ? place.config.vm.address : null,
@@ -63,6 +60,10 @@ export async function inspectVm(vm: KnownVm): Promise<ListedVm> {
       error: { code, message },
     };
   }
+}
+
+function stateUnder({ isolation, outage }: Verdict<string>): VmState {
+  return isolation?.replacedBy == null ? (outage ?? 'serving') : 'replaced';
 }
 
 function stateWithoutPrimary(rows: readonly StatusRow[]): VmState {

@@ -1,6 +1,7 @@
 /** How far a standby lags, from what its hosts have stored. No daemon runs there. */
 import type { StatusRow } from '../../api/admin/status.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { falconCommand } from '../../lib/shell.js';
 import { formatDuration } from '../../lib/units.js';
 import { unreachedReason } from '../replicas.js';
 
@@ -46,4 +47,13 @@ export function standbyText({ from, pointAt, lagSeconds, hosts }: StandbyStatus)
     .map(({ node }) => `; ${node} is behind or unreachable`);
   const lag = formatDuration(1000 * (lagSeconds ?? 0));
   return `it is a standby of ${from}, with a lag of ${lag} (the point of ${pointAt.replace(/\.\d+/, '')})${behind.join('')}`;
+}
+
+/** For a site that has been replaced. */
+export function failbackText(directory: string, repository: string): string {
+  const [down, standby] = [
+    falconCommand('down', directory),
+    falconCommand('standby', directory, '--from', repository),
+  ];
+  return `fail back, make this site the standby: ${down} && ${standby}`;
 }

@@ -1,4 +1,5 @@
 /** A second site: a stopped cluster whose disks are updated to each new point of a repository. */
+import { askRepository } from '../../api/archive/ask-repository.js';
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import type { ClusterConfig } from '../../api/config/config.js';
@@ -29,6 +30,7 @@ import { onEach, serversAmong, withMembers } from './members.js';
 import type { Member } from './members.js';
 import { newBranchId, PointUpdate, sourceOf, whyIncompatible } from './point-update.js';
 import type { Target } from './point-update.js';
+import { standbyRecords, StandbyReporter } from './standby-report.js';
 
 export interface Conversion {
   readonly from: ArchiveTarget;
@@ -39,6 +41,7 @@ export interface Conversion {
 interface Job {
   readonly place: OpenCluster;
   readonly from: string;
+  readonly repository: StandbyRecord['repository'];
   readonly point: PointReader;
   readonly members: readonly Member[];
   readonly work: Work;
@@ -60,6 +63,29 @@ export function updateStandby(
   return withLock(directory, { needs: 'any' }, () => updateLocked(directory, conversion, interrupt, output));
 }
 
+/** As `updateStandby`, and reports the outcome to the repository. */
+export async function updateAndReport(
+  directory: string,
+  conversion: Conversion | null,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const reporter = new StandbyReporter(openCluster(directory), false, output);
+  try {
+    await updateStandby(directory, conversion, interrupt, output);
+  } catch (error) {
+    // A conversion that fails leaves the standby as it was.
+    if (
+      conversion === null &&
+      error instanceof FalconError &&
+      !['INTERRUPTED', 'VM_LOCKED'].includes(error.code)
+    )
+      await reporter.report(error.message);
+    throw error;
+  }
+  await reporter.report(null);
+}
+
 async function updateLocked(
   directory: string,
   conversion: Conversion | null,
@@ -69,14 +95,24 @@ async function updateLocked(
   const place = openCluster(directory);
   const from = conversion === null ? (await requireStandby(place)).from : formatTarget(conversion.from);
   const work = new Work(stepProgress(interrupt, output));
-  const repository = { target: parseTarget(from), host: null };
-  const point = await openPoint(repository, undefined, { work, warn: output.say }, interrupt);
+  const point = await openPoint(
+    { target: parseTarget(from), host: null },
+    undefined,
+    { work, warn: output.say },
+    interrupt,
+  );
   try {
     const { vm } = place.config;
     const why = vm.kind === 'qemu' ? whyIncompatible(point, vm) : 'the cluster has no VM';
     if (why !== null) throw refusal(why);
+    const repository = await askRepository(from, {}).then(
+      ({ id, term, schedule, retention }) => ({ id, term, schedule, retention }),
+      () => undefined,
+    );
     await withMembers(place, 'any', output, async (members) => {
-      const job = { place, from, point, members, work, output };
+      if (serversAmong(members).length === 0)
+        throw new FalconError('HOST_UNREACHABLE', 'no host with disks can be reached');
+      const job = { place, from, repository, point, members, work, output };
       const running = members.filter(({ state }) => state.running).map(({ name }) => name);
       if (running.length > 0)
         throw refusal(`the VM's replicas run on ${listed(running)}; stop them with falcon down`);
@@ -107,7 +143,10 @@ function requireFollowing({ members, point, from }: Job): void {
 }
 
 /** Every member gets its record before any disk changes. So a member without one has been promoted. */
-async function convert({ place, from, point, members }: Job, { confirm }: Conversion): Promise<void> {
+async function convert(
+  { place, from, repository, point, members }: Job,
+  { confirm }: Conversion,
+): Promise<void> {
   const { directory, config } = place;
   const joining = members.filter(({ state }) => state.standby === null);
   if (joining.length > 0 && members.length < config.nodes.length)
@@ -123,7 +162,7 @@ async function convert({ place, from, point, members }: Job, { confirm }: Conver
   await onEach(joining, ({ link }) => link.call('stop', { when: 'off' }));
   await onEach(members, ({ link }) => link.call('hold'));
   await onEach(members, ({ link, state }) =>
-    link.call('setStandby', { from, point: state.standby?.point ?? null }),
+    link.call('setStandby', { from, repository, point: state.standby?.point ?? null }),
   );
 }
 
@@ -147,7 +186,11 @@ async function update(job: Job): Promise<void> {
   await update.commit(null, targets);
   const updated = due.filter((member) => !update.failures.has(member.name));
   const { diskDamageAt, readFrom } = source.history;
-  const record: StandbyRecord = { from, point: { name, at: manifest.createdAt, diskDamageAt, readFrom } };
+  const record: StandbyRecord = {
+    from,
+    repository: job.repository,
+    point: { name, at: manifest.createdAt, diskDamageAt, readFrom },
+  };
   await onEach(updated, ({ link }) => link.call('setStandby', record));
   if (updated.length > 0)
     output.out(
@@ -180,10 +223,12 @@ export async function followRepository(
 ): Promise<void> {
   const place = openCluster(directory);
   let [retryAt, lastError] = [0, null as string | null];
+  using reports = new DisposableStack();
+  reports.use(new StandbyReporter(place, true, output).repeat(() => lastError));
   for (; interrupt.signal === null; await interrupt.pause(bounds.standbyPollMs)) {
     const status = await readStandby(place);
     onStatus(status, lastError !== null || status === null);
-    if (status === null && (await isPromoted(place)))
+    if (status === null && (await standbyRecords(place)).includes(null))
       return output.out('the cluster is no standby, so it is not updated');
     if (status === null || monotonicMs() < retryAt) continue;
     try {
@@ -202,16 +247,11 @@ export async function followRepository(
   }
 }
 
-/** Whether a host that has disks responds, and holds another point. */
+/** Whether a host that has disks holds another point, or none of them responds. */
 async function lacks({ config, host }: OpenCluster, point: string): Promise<boolean> {
   const asked = await Promise.allSettled(
     config.nodes.filter(({ vm }) => vm).map(({ name }) => host(name).targets()),
   );
-  return asked.some((one) => one.status === 'fulfilled' && one.value.standby?.point?.name !== point);
-}
-
-/** Hosts that do not respond prove nothing. */
-async function isPromoted({ config, host }: OpenCluster): Promise<boolean> {
-  const asked = await Promise.allSettled(config.nodes.map(({ name }) => host(name).targets()));
-  return asked.some((one) => one.status === 'fulfilled' && one.value.standby === null);
+  const held = asked.flatMap((one) => (one.status === 'fulfilled' ? [one.value.standby?.point?.name] : []));
+  return held.length === 0 || held.some((name) => name !== point);
 }

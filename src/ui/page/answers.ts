@@ -12,6 +12,7 @@ const causeNames: Readonly<Partial<Record<OutageView['cause'], string>>> = {
   stopped: 'Shut down',
   booting: 'Booting',
   failover: 'Failing over',
+  replaced: 'Replaced by another site',
 };
 
 const repairs: Readonly<Partial<Record<OutageView['cause'], string>>> = {
@@ -40,6 +41,8 @@ export function serviceAnswer({ primary, outage, standby }: VmView): Answer {
 }
 
 function resumption({ cause, resumes }: OutageView): string {
+  if (cause === 'replaced')
+    return 'Another site has taken its repository. It serves here again after a failback.';
   if (resumes === 'soon') return 'It will serve by itself shortly.';
   if (resumes === 'never')
     return `It will not continue by itself: ${cause === 'stopped' ? 'it has' : 'its replicas have'} to be started.`;

@@ -62,6 +62,11 @@ export class Daemons {
       reserve: () => undefined,
       'reload-peers': () => undefined,
       'backup-target': () => ({ repository: '00000000-0000-4000-8000-000000000000' }),
+      'backup-repository': ({ retention }) => ({
+        hasPoints: false,
+        retention: retention ?? null,
+        schedule: null,
+      }),
       'backup-schedule': ({ schedule }) => {
         this.requirePrimary(machine);
         this.schedule = schedule && {

@@ -15,6 +15,7 @@ import { installClock } from './clock.js';
 
 const replaced = [
   'hosts/ssh',
+  'api/archive/ask-repository',
   'adapters/disks/disk-update',
   'operations/check/examine',
   'operations/archive/vm-points',
