@@ -1,6 +1,7 @@
 /**
  * The manual's second site. PostgreSQL loses all three hosts, the standby is promoted, and the VM fails back. The test prints the
- * data lost and the times to service. A guest that only counts its boots covers the faults of a standby.
+ * data lost and the times to service. A guest that only counts its boots covers the faults of a standby, and the
+ * packaged units.
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -22,6 +23,7 @@ import { bootsOn, writeBootCounter } from '../../support/boot-counter.js';
 import { startProgram } from '../../support/consoles.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { cli, falcon, LiveCluster } from '../../support/live-cluster.js';
+import { Machines, whyNoMachines } from '../../support/machines.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { makePoint, pointsOf, shows, sshToHere } from '../../support/points.js';
 import { freePorts } from '../../support/ports.js';
@@ -33,7 +35,7 @@ const options = (): { skip: string | false; timeout: number } => ({
   skip: whyNoNamespaces() ?? whyNoVolumes() ?? false,
   timeout,
 });
-t.setTimeout(2 * timeout);
+t.setTimeout(3 * timeout);
 
 /** Two servers and a witness, by `falcon import` or `falcon restore`. */
 async function makeSite(t: Test, verb: string, ...args: string[]): Promise<LiveCluster> {
@@ -116,6 +118,10 @@ void t.test('faults of a standby', options(), async (t) => {
   t.match((await falcon('status', directory)).out, /h1\s+is\s+behind/);
 
   t.match(await falcon('down', first.directory, '--force'), { status: 0 });
+  const { file: four } = await makePoint(first.directory, '--repository', repository, '--full');
+  writeFileSync(four, readFileSync(four).fill(7, 4096));
+  t.match(await second.up('--promote'), { status: 9, err: /nothing was started.*falcon points remove/ });
+  t.same(await second.replicas(), [], 'a promotion skips no point');
   writeFileSync(away, '');
   t.match(await second.up('--promote'), { status: 0, out: /^promoted at/, err: /no last update/ });
   rmSync(away);
@@ -245,7 +251,6 @@ void t.test('PostgreSQL survives the loss of its site', options(), async (t) => 
   );
   await follower.out.expect(/is no standby/);
   await withProtection(second);
-  t.match(await schedule(second, '--continue'), { status: 0 });
 
   times.length = kept;
   const stopSecondWriter = startWriter(second, times);
@@ -266,5 +271,64 @@ void t.test('PostgreSQL survives the loss of its site', options(), async (t) => 
   t.comment(`failback: service ${secondsSince(downAt)} s after the shutdown began`);
   await withProtection(first);
   t.match(await falcon('verify', first.directory, '--disks'), { status: 0 });
-  t.match(await schedule(first, '--continue'), { status: 0 });
+  await until('a point of the first site', async () => (await first.primary()).schedule?.last?.ok === true);
 });
+
+void t.test(
+  "the first site's hosts boot after a promotion",
+  { skip: whyNoMachines() ?? false, timeout },
+  async (t) => {
+    const deb = execFileSync(join(repositoryRoot, 'cluster/package/build'), ['--for-tests'], {
+      encoding: 'utf8',
+    }).trim();
+    const hosts = ['h1', 'h2', 'h3'];
+    const machines = await Machines.start({ names: [...hosts, 'd1'], deb });
+    t.teardown(() => machines.stop());
+    const folder = temporaryDirectory(t);
+    const [shop, repository] = [join(folder, 'shop'), 'root@d1:/srv/shop'];
+    const atFirst = (verb: string, ...more: string[]) => machines.falcon(verb, shop, ...more);
+    const atSecond = (command: string): string => machines.output('d1', command);
+    const prints = (run: () => { out: string }, text: RegExp): Promise<void> =>
+      until(text.source, async () => text.test(run().out));
+    const unit = 'falcon-standby@shop-dr';
+
+    const guest = [
+      writeBootCounter(join(folder, 'disk.raw')),
+      '--memory',
+      '32M',
+      '--address',
+      '10.88.0.50/24',
+    ];
+    const members = ['--host', 'root@h1', '--host', 'root@h2', '--witness', 'root@h3', '--bridge', 'br0'];
+    t.match(atFirst('import', ...guest, ...members), { status: 0 });
+    t.match(atFirst('up'), { status: 0 });
+    t.match(atFirst('schedule', '--to', repository, '--every', '1m', '--keep-daily', '30'), { status: 0 });
+    await prints(() => atFirst('schedule'), /full backup/);
+    atSecond('falcon restore /root/shop-dr /srv/shop --name shop-dr --unchecked --host root@d1 --bridge br0');
+    atSecond(`falcon standby shop-dr --from /srv/shop && systemctl enable --now ${unit}`);
+    await prints(() => machines.ssh('d1', `journalctl -u ${unit}`), /updated to/);
+
+    atSecond(`systemctl stop ${unit}`);
+    await prints(() => atFirst('health'), /^PROTECTED.*the standby shop-dr\S* has stopped following/);
+    t.equal(atFirst('health').status, 1);
+    atSecond(`systemctl start ${unit}`);
+    await until('the standby follows again', async () => atFirst('health').status === 0);
+
+    await Promise.all(hosts.map((name) => machines.kill(name)));
+    t.match(atSecond('falcon up shop-dr --promote'), /every 1 min to root@d1:.srv.shop, keeping 30 daily/);
+    await prints(() => machines.ssh('d1', `systemctl is-active ${unit}`), /^inactive/);
+    await prints(() => machines.ssh('d1', 'falcon schedule shop-dr'), /ago: root@d1/);
+
+    await Promise.all(hosts.map((name) => machines.boot(name)));
+    await prints(() => atFirst('health'), /^DOWN: shop-dr\S* has replaced this site.*falcon standby/);
+    for (const name of hosts)
+      t.equal(machines.ssh(name, 'pgrep qemu-system').out, '', `${name} boots no guest`);
+    t.equal(atSecond('falcon serves shop-dr').trim(), 'serves');
+
+    t.match(atFirst('down'), { status: 0 });
+    t.match(atFirst('standby', '--from', repository, '--yes'), { status: 0 });
+    atSecond('falcon down shop-dr --force && falcon backup shop-dr --repository /srv/shop');
+    t.match(atFirst('up', '--promote'), { status: 0, out: /^PROTECTED/m });
+    t.match(machines.ssh('d1', 'falcon up shop-dr'), { status: 8, err: /TWIN_RUNNING/ });
+  },
+);
