@@ -6,8 +6,10 @@ import { pino } from 'pino';
 import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/addon/native.js';
+import { committedLayout } from '../adapters/disks/redo-log.js';
 import { keepLastGood, loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
+import { storeLayout } from '../api/directory/disk-layout.js';
 import { useTimeouts } from '../api/config/timeouts.js';
 import { hasGuest } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
@@ -96,7 +98,10 @@ async function runReplica(
 ): Promise<FalconError | null> {
   lockNode(first, nodeNamed(first.config, name));
   const beacon = new Beacon(nodePaths(first.directory, name).directory, (text) => logger.warn(text));
-  for (let cluster = first; ;) {
+  // A crash may have interrupted a revert after its commit.
+  const layout = committedLayout(nodePaths(first.directory, name).directory);
+  if (layout !== null) storeLayout(first.directory, name, layout);
+  for (let cluster = layout === null ? first : loadCluster(first.directory); ;) {
     const daemon = await startDaemon(cluster, nodeNamed(cluster.config, name), logger, beacon);
     signals.onStop(() => daemon.stop());
     const error = await daemon.ended;

@@ -5,7 +5,7 @@
  */
 import { isDiskHistory } from '../wire/disk-history.js';
 import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
-import { commonGeneration, DiskGenerations } from './generations.js';
+import { commonGeneration, DiskGenerations, unnumbered } from './generations.js';
 
 export { isDiskHistory };
 export type { Branch, DiskHistory };
@@ -67,6 +67,30 @@ export function changesSince(
 /** The same history for disks that have grown to `sizes`, by zeros. */
 export function resizedHistory(history: DiskHistory, sizes: readonly number[]): DiskHistory {
   return generationsOf(history, sizes).export(0);
+}
+
+/**
+ * The history of another set of disks. `origins` has the index of each in `history`, or -1 for a new disk of that size in
+ * `sizes`. A new disk counts as written everywhere.
+ */
+export function historyOfDisks(
+  history: DiskHistory,
+  origins: readonly number[],
+  sizes: readonly number[],
+): DiskHistory {
+  const own = origins.map((origin, disk) => history.sizes[origin] ?? sizes[disk]!);
+  const startOf = (all: readonly number[], disk: number): number =>
+    all.slice(0, disk).reduce((sum, size) => sum + size, 0);
+  const runs = origins.flatMap((origin, disk): DiskHistory['runs'] => {
+    const [to, size] = [startOf(own, disk), own[disk]!];
+    if (origin < 0) return [[to, size, unnumbered]];
+    const from = startOf(history.sizes, origin);
+    return history.runs.flatMap(([first, count, stamp]): DiskHistory['runs'] => {
+      const [start, end] = [Math.max(first - from, 0), Math.min(first - from + count, size)];
+      return start < end ? [[to + start, end - start, stamp]] : [];
+    });
+  });
+  return { ...history, sizes: own, runs };
 }
 
 /**

@@ -58,6 +58,9 @@ export interface ClusterRecord {
   readonly backupRun?: ArchiveRun;
 }
 
+/** The part of the record that an update of stopped disks changes with them. */
+export type DiskLayout = Pick<ClusterRecord, 'disks' | 'shape'>;
+
 /** A log entry that carries changes to the cluster record. If it has `halt`, it also stops every guest. */
 export interface RecordEntry extends ClusterRecord {
   readonly halt?: HaltCause;

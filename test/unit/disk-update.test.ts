@@ -1,6 +1,6 @@
 /** The atomic update of a stopped member's disks: several disks and the UEFI variables change together. */
 import { randomBytes } from 'node:crypto';
-import { appendFileSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -8,9 +8,14 @@ import type { Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { DiskUpdate, requireUpdateRoom, settleDisks } from '../../src/adapters/disks/disk-update.js';
-import { appendWrites, commitLogs } from '../../src/adapters/disks/redo-log.js';
+import { appendWrites, commitLogs, committedLayout } from '../../src/adapters/disks/redo-log.js';
 import { examineStopped } from '../../src/adapters/disks/stopped-disks.js';
-import { exactGeneration, extentsBetween, historyFrom } from '../../src/guest/disk-changes.js';
+import {
+  exactGeneration,
+  extentsBetween,
+  historyFrom,
+  historyOfDisks,
+} from '../../src/guest/disk-changes.js';
 import type { DiskHistory } from '../../src/guest/disk-changes.js';
 import { mebibyte, uefiVariablesName } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
@@ -64,6 +69,54 @@ void t.test('a power failure at any step leaves all files old or all new, with t
     if (!isStruck) t.ok(statSync(disks[0]!.path).blocks * 512 < 2 * mebibyte, 'zeros become a hole');
   }
   t.same([...outcomes].sort(), ['false true', 'true false', 'true true']);
+});
+
+void t.test(
+  'a power failure at any step leaves the old set of disks or the new, and loses no image',
+  async (t) => {
+    const outcomes = new Set<string>();
+    const layout = { disks: [{ name: 'virtio-blk', sizeMiB: 4 }] };
+    for (let step = 0, isStruck = true; isStruck; step++) {
+      const { directory, disks, contents } = await member(t);
+      const [path, beside] = [join(directory, 'back.raw'), join(directory, 'back.copy')];
+      const nextDisks = [
+        { ...disks[0]!, bytes: 4 * mebibyte },
+        { ...disks[0]!, name: 'back', path, beside, bytes: mebibyte },
+      ];
+      writeFileSync(path, 'from before its removal');
+      const before = contents();
+      const next = historyFrom(history, [4, 1], 8);
+      let isFollowed = false;
+      const follow = (): void => void (isFollowed ||= committedLayout(directory) !== null);
+      const settled = await settleDisks(directory, disks);
+      const update = await DiskUpdate.begin(directory, disks, settled, { disks: nextDisks, layout, follow });
+      update.write(0, [{ offset: 3 * mebibyte, content: page }]);
+      update.write(1, [{ offset: 0, content: page }]);
+      const power = new PowerFailure(step, () => true);
+      await power
+        .during(new Random(step), () => update.commit(next, null))
+        .catch(() => t.not(power.struckAt, null));
+      isStruck = power.struckAt !== null;
+      follow();
+      const { note } = new DiskNoteFile(directory, isFollowed ? nextDisks : disks);
+      t.equal(note.content, 'whole', `step ${step}`);
+      const grown = Buffer.concat([before[0]!, page], 4 * mebibyte);
+      t.ok(areEqual(contents(), isFollowed ? before.with(0, grown) : before));
+      t.equal(readFileSync(isFollowed ? `${path}.1` : path, 'utf8'), 'from before its removal');
+      if (isFollowed) t.ok(readFileSync(path).equals(Buffer.concat([page], mebibyte)));
+      t.notOk(existsSync(`${beside}.new`), 'no staged image is left');
+      outcomes.add(`${isStruck} ${isFollowed}`);
+    }
+    t.same([...outcomes].sort(), ['false true', 'true false', 'true true']);
+  },
+);
+
+void t.test('histories of different sets of disks are compared by name', (t) => {
+  const three: DiskHistory = { sizes: [2, 2, 2], lineage: [[7, 1, 9]], since: 0, runs: [[1, 4, 6]] };
+  const point: DiskHistory = { sizes: [2, 3, 2], lineage: [[7, 1, 4]], since: 0, runs: [] };
+  const own = historyOfDisks(three, [0, -1, 2], point.sizes);
+  t.same(extentsBetween(point, own, point.sizes), [[[1, 1]], [[0, 3]], [[0, 1]]]);
+  t.end();
 });
 
 void t.test('a damaged log makes the disks inconsistent, and is never replayed', async (t) => {

@@ -1,7 +1,8 @@
 /**
  * Changes the stopped disks of a member atomically. The writes go to a redo log beside each image, and
  * `disk-update.json` commits them. While that record exists, the next process to open the disks replays the
- * logs first. So a crash leaves the old disks or the new ones.
+ * logs first. So a crash leaves the old disks or the new ones. A disk that the member gains is written to a staged
+ * image instead, which the same record commits, together with the member's new layout.
  */
 import { createHash } from 'node:crypto';
 import {
@@ -10,7 +11,9 @@ import {
   existsSync,
   fstatSync,
   fsyncSync,
+  lstatSync,
   openSync,
+  readdirSync,
   readSync,
   renameSync,
   rmSync,
@@ -19,6 +22,7 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import type { DiskLayout } from '../../guest/record.js';
 import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { readRecord, replaceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
@@ -37,7 +41,13 @@ interface UpdateRecord {
   readonly hasVariables: boolean;
   /** Of the disks after the replay. */
   readonly history: DiskHistory;
+  /** The names of the images that are staged. */
+  readonly staged?: readonly string[];
+  readonly layout?: DiskLayout;
 }
+
+/** What an update changes beside the contents of the disks. */
+export type LayoutChange = Pick<UpdateRecord, 'staged' | 'layout'>;
 
 /** u64 offset, u32 length, u32 1 for zeros. The data follows. */
 const headerBytes = 16;
@@ -45,8 +55,14 @@ const zeros = Buffer.alloc(mebibyte);
 
 const recordOf = (directory: string): string => join(directory, 'disk-update.json');
 const logOf = ({ beside }: DiskPlace): string => `${beside}.redo`;
+const stagedSuffix = '.copy.new';
 const variablesOf = (directory: string): string => join(directory, uefiVariablesName);
 const stagedVariablesOf = (directory: string): string => `${variablesOf(directory)}.new`;
+
+/** Where a disk is written until the member has it. */
+export function stagedImage(disk: DiskPlace): DiskPlace {
+  return { ...disk, path: join(dirname(disk.beside), `${disk.name}${stagedSuffix}`) };
+}
 
 /** Errors: those of the file system. */
 export function appendWrites(disk: DiskPlace, writes: readonly PageWrite[]): void {
@@ -62,12 +78,18 @@ export function appendWrites(disk: DiskPlace, writes: readonly PageWrite[]): voi
 
 /**
  * Allocates the blocks that the logs will fill, so that a full volume fails before the commit. The contents stay, but
- * the images' times change, so a record makes the next start seal them again with their `history`.
+ * the images' times change, so a record makes the next start seal them again with their `history`, and at its sizes.
+ * `next`: the disks after the update.
  */
-export function reserveBlocks(directory: string, disks: readonly DiskPlace[], history: DiskHistory): void {
+export function reserveBlocks(
+  directory: string,
+  disks: readonly DiskPlace[],
+  history: DiskHistory,
+  next: readonly DiskPlace[],
+): void {
   storeRecord(directory, disks, { history, hasVariables: false }, () => null);
-  for (const [index, disk] of disks.entries()) {
-    grow(disk, history.sizes[index]);
+  for (const disk of next.filter(({ name }) => disks.some((one) => one.name === name))) {
+    resize(disk, disk.bytes / mebibyte);
     if (existsSync(logOf(disk))) replayWrites(disk, possibleHoles(disk), () => undefined);
   }
 }
@@ -78,14 +100,24 @@ export function commitLogs(
   disks: readonly DiskPlace[],
   history: DiskHistory,
   variables: Uint8Array | null,
+  change: LayoutChange = {},
 ): void {
   if (variables !== null) writeForced(stagedVariablesOf(directory), variables, 'w');
-  for (const log of disks.map(logOf).filter((path) => existsSync(path))) {
-    withImage(log, fsyncSync);
-    syncDirectory(dirname(log));
+  const written = disks.flatMap((disk) => [logOf(disk), stagedImage(disk).path]);
+  for (const path of written.filter((one) => existsSync(one))) {
+    withImage(path, fsyncSync);
+    syncDirectory(dirname(path));
   }
   syncDirectory(directory);
-  storeRecord(directory, disks, { history, hasVariables: variables !== null }, digestOfLog);
+  const images = disks.map((disk) =>
+    change.staged?.includes(disk.name) === true ? stagedImage(disk) : disk,
+  );
+  storeRecord(directory, images, { history, hasVariables: variables !== null, ...change }, digestOfLog);
+}
+
+/** The member must have it before the update is finished. null: there is none. Errors: CONFIG_UNREADABLE. */
+export function committedLayout(directory: string): DiskLayout | null {
+  return readRecord(recordOf(directory), isUpdateRecord)?.layout ?? null;
 }
 
 export function hasUnfinishedUpdate(directory: string): boolean {
@@ -100,6 +132,7 @@ export function hasUnfinishedUpdate(directory: string): boolean {
 export function finishUpdate(directory: string, disks: readonly DiskPlace[], levelAt: number): boolean {
   const record = readRecord(recordOf(directory), isUpdateRecord);
   if (record === null) return true;
+  for (const disk of disks) if (record.staged?.includes(disk.name) === true) install(disk);
   const isMoved = record.directory !== fileId(statSync(directory, { bigint: true }));
   const kept = record.images.flatMap(({ name, id, log }, index) => {
     const disk = disks.find((one) => one.name === name && existsSync(one.path));
@@ -107,7 +140,7 @@ export function finishUpdate(directory: string, disks: readonly DiskPlace[], lev
   });
   if (kept.some(({ disk, log }) => log !== null && digestOfLog(disk) !== log)) return false;
   for (const { disk, log, index } of kept) {
-    grow(disk, record.history.sizes[index]);
+    resize(disk, record.history.sizes[index]!);
     if (log !== null) replayWrites(disk, withHolesJoined(readLog(disk)), () => undefined);
   }
   if (record.hasVariables && existsSync(stagedVariablesOf(directory)))
@@ -126,13 +159,35 @@ export function removeUpdate(directory: string, disks: readonly DiskPlace[]): vo
     rmSync(recordOf(directory));
     syncDirectory(directory);
   }
-  for (const path of [...disks.map(logOf), stagedVariablesOf(directory)]) rmSync(path, { force: true });
+  const staged = disks.slice(0, 1).flatMap(({ beside }) => stagedIn(dirname(beside)));
+  for (const path of [...disks.map(logOf), ...staged, stagedVariablesOf(directory)])
+    rmSync(path, { force: true });
+}
+
+function stagedIn(folder: string): string[] {
+  const names = existsSync(folder) ? readdirSync(folder) : [];
+  return names.filter((name) => name.endsWith(stagedSuffix)).map((name) => join(folder, name));
+}
+
+/** An image from before the disk was removed holds data that no point may have, so it is kept as `NAME.raw.1`. */
+function install(disk: DiskPlace): void {
+  const [{ path }, staged] = [disk, stagedImage(disk).path];
+  if (!existsSync(staged)) return;
+  const earlier = lstatSync(path, { throwIfNoEntry: false });
+  if (earlier !== undefined && (!earlier.isFile() || earlier.blocks > 0)) {
+    let number = 1;
+    while (lstatSync(`${path}.${number}`, { throwIfNoEntry: false }) !== undefined) number++;
+    renameSync(path, `${path}.${number}`);
+    syncDirectory(dirname(path));
+  }
+  renameSync(staged, path);
+  syncDirectory(dirname(path));
 }
 
 function storeRecord(
   directory: string,
   disks: readonly DiskPlace[],
-  result: Pick<UpdateRecord, 'history' | 'hasVariables'>,
+  result: Omit<UpdateRecord, 'directory' | 'images'>,
   logDigest: (disk: DiskPlace) => string | null,
 ): void {
   const record: UpdateRecord = {
@@ -143,9 +198,10 @@ function storeRecord(
   replaceFile(recordOf(directory), `${JSON.stringify(record)}\n`);
 }
 
-function grow({ path }: DiskPlace, sizeMiB = 0): void {
+/** A file is larger only by the zeros that an update has reserved. */
+function resize({ path }: DiskPlace, sizeMiB: number): void {
   const status = statSync(path);
-  if (status.isFile() && status.size < sizeMiB * mebibyte) truncateSync(path, sizeMiB * mebibyte);
+  if (status.isFile() && status.size !== sizeMiB * mebibyte) truncateSync(path, sizeMiB * mebibyte);
 }
 
 /** null: there is no log. */

@@ -26,6 +26,8 @@ export interface ShapeSpec extends Pick<
 > {
   readonly hardware: Pick<Hardware, 'slots' | 'nicModels'> | null;
   readonly added?: DomainMachine['added'];
+  /** For a member that lacks a disk in it, since a revert may bring a removed disk back. */
+  readonly bootOrder?: Hardware['bootOrder'];
   /** By name, the nodes that have paths or bridges of their own. */
   readonly nodes: Readonly<Record<string, NodeDevices>>;
 }
@@ -60,6 +62,7 @@ export function shapeOf(config: ClusterConfig): Shape {
   const spec: ShapeSpec = {
     ...{ memoryMiB, cpus, disks, removedDisks, moreCards, added: domain?.added },
     hardware: hardware === undefined ? null : { slots: hardware.slots, nicModels: hardware.nicModels },
+    ...(hardware !== undefined && hardware.bootOrder.length > 0 && { bootOrder: hardware.bootOrder }),
     nodes: Object.fromEntries(own.map((node) => [node.name, { disks: node.disks, bridges: node.bridges }])),
   };
   const visible = [
@@ -78,6 +81,11 @@ export function withShape(place: ClusterPlace, shape: Shape): ClusterConfig {
   const { config } = place;
   const vm = qemuVmOf(config);
   const spec = JSON.parse(shape.spec) as ShapeSpec;
+  const { bootOrder } = spec;
+  const gainsBootDisk = addedDisks(vm, shape).some(({ name }) => bootOrder?.includes(name));
+  // A disk of the domain that was removed returns among the added devices.
+  const isAdded = ({ drive }: Settings): boolean =>
+    drive !== undefined && spec.added?.some((one) => one['drive'] === drive) === true;
   const next = {
     ...vm,
     memoryMiB: spec.memoryMiB,
@@ -88,8 +96,13 @@ export function withShape(place: ClusterPlace, shape: Shape): ClusterConfig {
       ...card,
       tap: vm.moreCards.find(({ mac }) => mac === card.mac)?.tap ?? card.tap,
     })),
-    hardware: spec.hardware === null ? undefined : { ...vm.hardware, ...spec.hardware },
-    ...(vm.domain && { domain: { ...vm.domain, added: spec.added } }),
+    hardware:
+      spec.hardware === null
+        ? undefined
+        : { ...vm.hardware, ...spec.hardware, ...(gainsBootDisk && { bootOrder }) },
+    ...(vm.domain && {
+      domain: { ...vm.domain, devices: vm.domain.devices.filter((one) => !isAdded(one)), added: spec.added },
+    }),
   };
   const nodes = config.nodes.map((node) => ({
     ...node,

@@ -10,7 +10,8 @@ import type { ReplicaEngine } from '../../engine/replica.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
-import { demandDone, withDiskSizes } from '../state/cluster-record.js';
+import { withDiskSizes } from '../../api/directory/disk-layout.js';
+import { demandDone } from '../state/cluster-record.js';
 import type { RunningConfig } from '../state/running-config.js';
 
 export interface DiskGrowthPorts {

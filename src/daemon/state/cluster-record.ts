@@ -3,6 +3,7 @@ import type { BootstrapMember } from '../../adapters/control/bootstrap.js';
 import { replacedConfig } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { nodesById } from '../../api/config/membership.js';
+import { withDiskSizes } from '../../api/directory/disk-layout.js';
 import { recordFile, storedRecord } from '../../api/directory/stored-record.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
@@ -58,17 +59,6 @@ export function withRecord(
       next = replacedConfig(next, node.name, host);
   }
   return withDiskSizes(next, disks);
-}
-
-/** A disk that is larger already stays so. */
-export function withDiskSizes(config: ClusterConfig, sizes: ClusterRecord['disks']): ClusterConfig {
-  const { vm } = config;
-  if (vm.kind !== 'qemu') return config;
-  const disks = vm.disks.map((disk) => {
-    const sizeMiB = sizes.find(({ name }) => name === disk.name)?.sizeMiB ?? 0;
-    return sizeMiB > disk.sizeMiB ? { ...disk, sizeMiB } : disk;
-  });
-  return disks.every((disk, at) => disk === vm.disks[at]) ? config : { ...config, vm: { ...vm, disks } };
 }
 
 /** Errors: `refusal`, LEADERSHIP_LOST. */
