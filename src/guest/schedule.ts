@@ -98,7 +98,15 @@ export function nextOrder(
   delete kept.tenure;
   const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : now;
   const former = formerAfter(before, schedule, now);
-  return { ...kept, view, count: (before?.count ?? 0) + 1, schedule, since, former, ...(tenure && { tenure }) };
+  return {
+    ...kept,
+    view,
+    count: (before?.count ?? 0) + 1,
+    schedule,
+    since,
+    former,
+    ...(tenure && { tenure }),
+  };
 }
 
 /**

@@ -2,19 +2,30 @@
  * A command's hold on one member of this host, for a revert, an update of a standby, or a promotion. It ends with the
  * command's lock (serve.ts), so the host starts the replica again if the command dies or stalls.
  */
-import { mkdirSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 
 import { DiskNoteFile, readNote } from '../adapters/disks/disk-files.js';
-import { DiskUpdate, readDisk, requireUpdateRoom, settleDisks } from '../adapters/disks/disk-update.js';
-import type { DiskHistory, PageWrite, SettledDisks } from '../adapters/disks/disk-update.js';
+import {
+  DiskUpdate,
+  isDevice,
+  isDiskHistory,
+  readDisk,
+  requirePlaces,
+  requireUpdateRoom,
+  settleDisks,
+} from '../adapters/disks/disk-update.js';
+import type { DiskHistory, DiskLayout, PageWrite, SettledDisks } from '../adapters/disks/disk-update.js';
+import { committedLayout } from '../adapters/disks/redo-log.js';
+import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { lockArchive } from '../adapters/snapshot/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
-import { diskPlaces, nodePaths } from '../api/directory/cluster.js';
+import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
+import { storeLayout, withLayout } from '../api/directory/disk-layout.js';
 import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import type { StandbyRecord } from '../api/directory/standby.js';
-import { storedDiskOrigin, storeInheritance } from '../api/directory/stored-record.js';
+import { storedDiskOrigin, storedRecord, storeInheritance } from '../api/directory/stored-record.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
@@ -32,19 +43,29 @@ export interface MemberState extends Term {
   /** Its daemon, or a guest that waits for one. */
   readonly running: boolean;
   readonly standby: StandbyRecord | null;
+  /** As in its cluster record. */
+  readonly layout: DiskLayout;
+  /** A view that a majority has entered, so that every later primary has a higher one. */
+  readonly pastView: number;
 }
 
-export interface HeldDisks extends SettledDisks {
+export interface DiskState extends Pick<SettledDisks, 'history'> {
+  readonly names: readonly string[];
+  /** A block device does not grow by zeros. */
+  readonly hasDevices: boolean;
   /** What is known of damage to these disks, as a point records it. */
   readonly origin: ReturnType<typeof storedDiskOrigin>;
 }
 
+export type HeldDisks = DiskState & SettledDisks;
+
 export class DiskSession {
   private readonly find: () => LocalHost;
-  /** They exclude the daemon and backups. */
-  private readonly locks: Lock[] = [];
+  /** It excludes the daemon. */
+  private lock: Lock | null = null;
   /** As `open` or `hold` has found it. */
   private host: LocalHost;
+  private archiveLock: Lock | null = null;
   private held: HeldDisks | null = null;
   private update: DiskUpdate | null = null;
   /** null: the replica stays as it is when the session ends. */
@@ -56,25 +77,53 @@ export class DiskSession {
     this.host = find();
   }
 
-  /** Errors: CHANGE_REFUSED. */
+  /** It may be repeated. Errors: CHANGE_REFUSED. */
   async open(): Promise<MemberState> {
     this.host = this.find();
     const { directory } = this;
     if (new Permit(this.host.place, this.host.node).isNeeded)
       throw new FalconError('CHANGE_REFUSED', 'a fleet manages it; run falcon vm remove first');
     const { running, orphan = false } = await this.host.fate();
-    const { servedView = 0, count = 0 } = readNote(directory) ?? {};
-    return { running: running || orphan, standby: standbyRecord(directory), servedView, count };
+    const { servedView = 0, count = 0, chosen = false } = readNote(directory) ?? {};
+    const { disks, shape } = storedRecord(directory);
+    return {
+      ...{ running: running || orphan, standby: standbyRecord(directory), servedView, count },
+      layout: { disks, ...(shape && { shape }) },
+      pastView: Math.max(shape?.view ?? 0, chosen ? 0 : servedView),
+    };
+  }
+
+  /** The disks as they are now, also while the guest runs. Errors: BACKUP_REFUSED while a backup reads them. */
+  async examine(): Promise<DiskState> {
+    // A backup gets its history through the same file.
+    const lock = this.lockArchive();
+    try {
+      if (!(await this.host.fate()).running)
+        return this.stateOf(examineStopped(this.directory, disksOf(this.host)).history);
+      const answer = await this.host
+        .ask('disk-history', { since: 0 }, { timeoutMs: bounds.adminSlowMs })
+        .catch(() => null);
+      if (answer === null) return this.stateOf(null);
+      const history: unknown = JSON.parse(readFileSync(answer.path, 'utf8'));
+      rmSync(answer.path);
+      return this.stateOf(isDiskHistory(history) ? history : null);
+    } finally {
+      lock.release();
+    }
   }
 
   /** Also while the guest runs. Errors: DISK_FAILED. */
-  read(disk: number, offset: number, length: number): Uint8Array {
-    return readDisk(disksOf(this.host)[disk]!, offset, length);
+  read(name: string, offset: number, length: number): Uint8Array {
+    const disk = disksOf(this.host).find((one) => one.name === name);
+    if (disk === undefined) throw new FalconError('DISK_FAILED', `its disk ${name} was removed meanwhile`);
+    return readDisk(disk, offset, length);
   }
 
-  /** Errors: DISK_FAILED. */
-  requireRoom(bytes: readonly number[]): void {
-    requireUpdateRoom(disksOf(this.host), bytes);
+  /** `bytes`: what the update writes to each disk of `layout`. Errors: DISK_FAILED. */
+  requireRoom(layout: DiskLayout, bytes: readonly number[]): void {
+    const next = this.disksWith(layout);
+    requirePlaces(disksOf(this.host), next);
+    requireUpdateRoom(next, bytes);
   }
 
   /** From now on the replica is started again when the session ends. `graceMs`: how long a shutdown may still take. */
@@ -93,26 +142,28 @@ export class DiskSession {
     const { directory } = this;
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const { running, orphan = false } = await this.host.fate();
-    const lock =
+    this.lock ??=
       running || orphan ? null : takeLock(nodePaths(this.host.place.directory, this.host.node.name).lock);
-    if (lock === null) throw new FalconError('ALREADY_RUNNING', 'its replica was started meanwhile');
-    this.locks.push(lock);
+    if (this.lock === null) throw new FalconError('ALREADY_RUNNING', 'its replica was started meanwhile');
+    this.followCommitted();
     const { place, node } = (this.host = this.find());
     makeStorageFolder(place, node);
     const settled = node.vm
       ? await settleDisks(directory, disksOf(this.host))
       : { history: null, isBlank: false };
-    const origin = standbyRecord(directory)?.point ?? storedDiskOrigin(directory, node.name);
-    return (this.held = { ...settled, origin });
+    return (this.held = { ...settled, ...this.stateOf(settled.history) });
   }
 
-  /** Errors: BACKUP_REFUSED, DISK_FAILED. */
-  async begin(): Promise<void> {
+  /** The disks get `layout` with the commit. Errors: BACKUP_REFUSED, DISK_FAILED. */
+  async begin(layout: DiskLayout): Promise<void> {
     assert(this.held !== null, 'disks are held before they are updated');
-    const lock = lockArchive(backupSource(this.host.place, this.host.node.name));
-    if (lock === null) throw new FalconError('BACKUP_REFUSED', 'a backup is reading its disks');
-    this.locks.push(lock);
-    this.update = await DiskUpdate.begin(this.directory, disksOf(this.host), this.held);
+    this.archiveLock = this.lockArchive();
+    if (this.held.history === null) {
+      requirePlaces(disksOf(this.host), this.disksWith(layout));
+      this.setLayout({ disks: layout.disks });
+    }
+    const next = { disks: this.disksWith(layout), layout, follow: () => this.followCommitted() };
+    this.update = await DiskUpdate.begin(this.directory, disksOf(this.host), this.held, next);
   }
 
   /** Errors: DISK_FAILED. */
@@ -122,9 +173,20 @@ export class DiskSession {
   }
 
   /** Errors: DISK_FAILED. */
-  commit(history: DiskHistory, variables: Uint8Array | null): Promise<void> {
+  async commit(history: DiskHistory, variables: Uint8Array | null): Promise<void> {
     assert(this.update !== null, 'an update has begun');
-    return this.update.commit(history, variables);
+    await this.update.commit(history, variables);
+    this.update = null;
+    this.host = this.find();
+    this.archiveLock?.release();
+    this.archiveLock = null;
+  }
+
+  /** For a member whose images are not updated. Errors: CONFIG_INVALID, CONFIG_UNREADABLE. */
+  setLayout(layout: DiskLayout): void {
+    assert(this.held !== null, "only a stopped member's layout is changed");
+    storeLayout(this.host.place.directory, this.host.node.name, layout);
+    this.host = this.find();
   }
 
   setStandby(record: StandbyRecord | null): void {
@@ -141,6 +203,7 @@ export class DiskSession {
   /** Stores what `falcon boot --from` would: the next boot is from the disks of the member with the id `server`. */
   async choose(server: number, term: Term): Promise<void> {
     assert(this.held !== null, "only a stopped member's note is changed");
+    assert(this.update === null, 'opening the note would drop what an update has staged');
     const notes = new DiskNoteFile(this.directory, disksOf(this.host));
     await notes.write({ ...notes.note, ...term, server, chosen: true, servedOp: 0 });
     if (notes.sealed !== null) await notes.seal(notes.sealed);
@@ -153,13 +216,41 @@ export class DiskSession {
     try {
       update?.close();
     } finally {
-      for (const lock of this.locks.splice(0)) lock.release();
+      for (const lock of [this.archiveLock, this.lock]) lock?.release();
+      this.archiveLock = this.lock = null;
       if (resumption !== null) await this.resume(resumption.powersOn, resumption.graceMs);
     }
   }
 
   private get directory(): string {
     return nodePaths(this.host.place.directory, this.host.node.name).directory;
+  }
+
+  private stateOf(history: DiskHistory | null): DiskState {
+    const [{ directory }, disks] = [this, disksOf(this.host)];
+    return {
+      ...{ history, names: disks.map(({ name }) => name), hasDevices: disks.some(isDevice) },
+      origin: standbyRecord(directory)?.point ?? storedDiskOrigin(directory, this.host.node.name),
+    };
+  }
+
+  private disksWith(layout: DiskLayout): DiskPlace[] {
+    const { place, node } = this.host;
+    const config = withLayout(place, layout);
+    return diskPlaces({ ...place, config }, nodeNamed(config, node.name));
+  }
+
+  private followCommitted(): void {
+    const layout = committedLayout(this.directory);
+    if (layout !== null) storeLayout(this.host.place.directory, this.host.node.name, layout);
+  }
+
+  /** Errors: BACKUP_REFUSED. */
+  private lockArchive(): Lock {
+    mkdirSync(this.directory, { recursive: true, mode: 0o700 });
+    const lock = lockArchive(backupSource(this.host.place, this.host.node.name));
+    if (lock === null) throw new FalconError('BACKUP_REFUSED', 'a backup is reading its disks');
+    return lock;
   }
 
   /** A shutdown that has begun is completed first. Otherwise the power-off would count as the guest's own. */

@@ -46,7 +46,7 @@ export const hostEffects: Readonly<Record<Exclude<HostMethod, 'ask'>, Effect>> =
 };
 
 /** Values of the parameter `step` with which a request changes nothing. */
-export const readingSteps: readonly unknown[] = ['check', 'room', 'open', 'read', 'requireRoom'];
+export const readingSteps: readonly unknown[] = ['check', 'room', 'open', 'examine', 'read', 'requireRoom'];
 
 /** An unknown request is refused, so it counts as a read. */
 export function effectOf(method: string, params: unknown): Effect {

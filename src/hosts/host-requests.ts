@@ -90,8 +90,8 @@ const launched = z.object({ node: z.string().describe('A replica.'), pid: z.int(
 
 /** The methods of `DiskSession`. */
 const diskSteps = [
-  ...['open', 'read', 'requireRoom', 'resumeAtEnd', 'stop', 'hold'],
-  ...['begin', 'write', 'commit', 'setStandby', 'inherit', 'choose', 'end'],
+  ...['open', 'examine', 'read', 'requireRoom', 'resumeAtEnd', 'stop', 'hold'],
+  ...['begin', 'write', 'commit', 'setLayout', 'setStandby', 'inherit', 'choose', 'end'],
 ] as const;
 
 const rdmaProbeParams = z.discriminatedUnion('step', [

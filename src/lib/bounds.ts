@@ -248,6 +248,8 @@ export const defaultBounds = {
   /** It abandons a host that takes longer for a step, or applies its writes more slowly. */
   diskSessionCallMs: 300_000,
   diskUpdateMinBytesPerMs: 1024,
+  /** A revert compresses this many clusters to estimate the room that a point needs. */
+  revertSampleClusters: 1024,
   /** A snapshot into the VM's own directory is aborted when less is free there. */
   ownRepositoryReserveBytes: 512 * 1024 * 1024,
   /** How often a daemon looks whether its snapshots or its peers have changed. */

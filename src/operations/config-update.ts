@@ -2,7 +2,7 @@
 import { realpathSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { ClusterConfig } from '../api/config/config.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { writeConfig } from '../api/directory/cluster.js';
 import type { Host } from '../hosts/host.js';
 import { hasOwnPart } from '../hosts/hosted.js';
@@ -19,15 +19,19 @@ export async function updateHostConfig(host: Host, change: ConfigChange): Promis
   if (changed !== config) await host.configure(changed, config);
 }
 
+/** A replica whose configuration is the one in the cluster's directory. */
+export function replicaUsing({ directory, config }: OpenCluster): NodeConfig | undefined {
+  return config.nodes.find(
+    (node) =>
+      node.ssh === null ||
+      (hasOwnPart(config, node) && directory === realpathSync(join(hostedClusters, config.cluster))),
+  );
+}
+
 /** In the directory that the command was given. Returns the cluster as it is then. Errors: LOCK_LOST, those of Host.configure. */
 export async function updateOwnConfig(directory: string, change: ConfigChange): Promise<OpenCluster> {
   const cluster = openCluster(directory);
-  const { config } = cluster;
-  const replica = config.nodes.find(
-    (node) =>
-      node.ssh === null ||
-      (hasOwnPart(config, node) && cluster.directory === realpathSync(join(hostedClusters, config.cluster))),
-  );
+  const replica = replicaUsing(cluster);
   if (replica !== undefined) await updateHostConfig(cluster.host(replica.name), change);
   else {
     await confirmLock();

@@ -44,6 +44,8 @@ export interface Outcome {
   readonly undo: Point;
 }
 
+const diskNames = ['disk0'];
+
 const imageOf = ({ storage }: SimNode): Buffer => readFileSync(storage!.imagePath);
 
 /** Of the running VM, in the steps of `falcon backup`. */
@@ -74,7 +76,9 @@ export function checkIncrement(base: Point, next: Point): void {
 function sourceOf({ image, history }: Point): Source {
   return {
     history,
+    names: diskNames,
     sizes: history.sizes,
+    layout: { disks: [] },
     at: 0,
     variables: null,
     async *read(_disk, ranges, present) {
@@ -94,7 +98,7 @@ async function targetOf(node: SimNode, isCommandDead: () => boolean, updates: Di
   const [name, settled] = [String(node.id), await settleDisks(directory, places)];
   let update: DiskUpdate;
   const methods: Record<string, (...args: never[]) => unknown> = {
-    read: (_disk: number, offset: number, length: number) => readDisk(places[0]!, offset, length),
+    read: (_disk: string, offset: number, length: number) => readDisk(places[0]!, offset, length),
     begin: async () => updates.push((update = await DiskUpdate.begin(directory, places, settled))),
     write: (...args: Parameters<DiskUpdate['write']>) => update.write(...args),
     commit: (...args: Parameters<DiskUpdate['commit']>) => update.commit(...args),
@@ -107,7 +111,11 @@ async function targetOf(node: SimNode, isCommandDead: () => boolean, updates: Di
       throw new FalconError('HOST_UNREACHABLE', messageOf(error), { node: name });
     }
   };
-  return { name, link: { call } as Target['link'], held: { ...settled, origin: {} } };
+  return {
+    name,
+    link: { call } as Target['link'],
+    held: { ...settled, origin: {}, names: diskNames, hasDevices: false },
+  };
 }
 
 /** Returns whether the fault has struck. All replicas are stopped afterwards. */

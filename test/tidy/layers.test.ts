@@ -72,7 +72,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     lifecycle: ['check', 'hardware', 'observe'],
     create: ['archive', 'check', 'lifecycle'],
     members: ['check', 'create', 'lifecycle', 'observe'],
-    revert: ['archive', 'lifecycle', 'observe'],
+    revert: ['archive', 'hardware', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
     selftest: ['check', 'create', 'lifecycle', 'observe'],
     libvirt: ['check', 'create', 'lifecycle', 'members', 'observe'],

@@ -5,7 +5,7 @@
 import { existsSync, statfsSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { resizedHistory, unknownHistory } from '../../guest/disk-changes.js';
+import { isDiskHistory, resizedHistory, unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskLayout } from '../../guest/record.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
@@ -31,7 +31,8 @@ import {
 } from './redo-log.js';
 import { examineStopped } from './stopped-disks.js';
 
-export type { DiskHistory, PageWrite };
+export { isDiskHistory };
+export type { DiskHistory, DiskLayout, PageWrite };
 
 export interface SettledDisks {
   /** Of consistent disks, with an empty lineage if nothing is known of their past. null: they are not consistent. */

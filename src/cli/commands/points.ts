@@ -112,7 +112,8 @@ export const pointsPrune: Command = {
     'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM, which stands for the repository of its new points.',
   options: { ...retentionOptions, ...removalOptions },
   async run(given, options, output) {
-    const retention = retentionOf(options) ?? (isVm(given) ? await scheduledRetention(openCluster(given)) : null);
+    const retention =
+      retentionOf(options) ?? (isVm(given) ? await scheduledRetention(openCluster(given)) : null);
     const vm = isVm(given) ? openCluster(given) : null;
     const place = vm === null ? repositoryAt(given) : await currentRepository(vm);
     const params = { which: { retention }, dryRun: options.flag('dry-run'), rate: rateOf(options) };

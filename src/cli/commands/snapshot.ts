@@ -3,7 +3,7 @@ import type { ArchiveTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
 import { takeSnapshot } from '../../operations/archive/snapshot.js';
-import { revertVm } from '../../operations/revert/revert.js';
+import { bootReverted, revertVm } from '../../operations/revert/revert.js';
 import type { Command, Options } from '../command.js';
 import { consentTo } from '../consent.js';
 import { parseChoice } from '../repository-options.js';
@@ -38,12 +38,14 @@ export const revert: Command = {
   about:
     'POINT is a name, an age such as 2h, or a time. The command says what is lost, and asks. It checks the point and the\n' +
     "hosts' free space while the guest runs. Then it shuts the guest down, saves the present disks as a named point, writes\n" +
-    'what differs, and boots the VM. Its hosts, hardware, name and schedule stay.\n\n' +
+    'what differs, adds a point of the result, and boots the VM. The VM gets the set of disks that the point has. Its hosts,\n' +
+    'other hardware, name and schedule stay.\n\n' +
     'If it fails or is killed, the VM boots with its old disks or the new ones. Run it again then.',
   operand: 'POINT',
   options: {
     repository,
-    check: { type: 'boolean', help: 'verify the point, say what would be lost, and change nothing' },
+    check: { type: 'boolean', help: 'verify the point, try all that the revert needs, and change nothing' },
+    'no-undo': { type: 'boolean', help: 'do not save the present disks, so the revert cannot be undone' },
     ...cutOptions,
     yes: { type: 'boolean', help: 'do not ask' },
   },
@@ -55,8 +57,10 @@ export const revert: Command = {
         point: parseChoice(options.needed('POINT'), 'POINT', output),
         repository: repositoryOf(options),
         check: options.flag('check'),
+        noUndo: options.flag('no-undo'),
         cutAfterMs: cutAfterOf(options),
         confirm,
+        boot: bootReverted,
       },
       output,
     );

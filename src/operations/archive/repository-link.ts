@@ -35,6 +35,7 @@ const messageSchema = noticeSchema.extend({
       base: baseSchema.nullable(),
       hasFreed: z.boolean().default(false),
       takesDeltas: z.boolean().default(false),
+      freeBytes: z.number().nullable().default(null),
     })
     .optional(),
   chunk: digestsSchema.optional(),
@@ -164,9 +165,9 @@ export async function serveRepository(
       () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
       bounds.backupSilenceMs,
     );
-    const { id, base, hasFreed } = repository;
+    const { id, base, hasFreed, freeBytes } = repository;
     warnings.forEach(context.warn);
-    sendMessage({ opened: { id, base, hasFreed, takesDeltas: true } });
+    sendMessage({ opened: { id, base, hasFreed, freeBytes, takesDeltas: true } });
     void sendDigests(repository);
     await Promise.race([once(input, 'readable'), once(input, 'end')]);
     if (input.readableLength === 0) return;

@@ -86,6 +86,8 @@ export interface OpenRepository {
   readonly base: Base | null;
   /** Pruning has freed room while it was opened. */
   readonly hasFreed: boolean;
+  /** null: the target's release does not report it, or its file system does not. */
+  readonly freeBytes?: number | null;
   /** For a sender of deltas, while `receive` runs; null: the target's release takes none. */
   readonly digests: AsyncIterable<ChunkDigests> | null;
   /** Once. Errors: those of storeArchive; BACKUP_INVALID if the new point turns out to build on damage. */
@@ -177,6 +179,11 @@ class LocalRepository implements OpenRepository {
     if (order.continues !== undefined) changeOwner(directory, order, order.continues);
     this.id = requireOwner(directory, order.cluster, order.id);
     this.catalog = new Catalog(directory);
+  }
+
+  get freeBytes(): number | null {
+    const bytes = freeBytes(this.directory);
+    return Number.isFinite(bytes) ? bytes : null;
   }
 
   /** The points that are provably its own. */

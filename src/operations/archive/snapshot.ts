@@ -44,7 +44,7 @@ function fullestServer({ states, failures }: Stores): Store {
   throw new FalconError(code, `no server can store the point; ${name}: ${detail}`);
 }
 
-function isOwnRepository(place: OpenCluster, target: ArchiveTarget): boolean {
+export function isOwnRepository(place: OpenCluster, target: ArchiveTarget): boolean {
   return storesOf(place).some((store) => formatTarget(store.place.target) === formatTarget(target));
 }
 

@@ -8,17 +8,25 @@ import { randomInt } from 'node:crypto';
 import type { PageWrite } from '../../adapters/disks/disk-update.js';
 import type { Range } from '../../adapters/snapshot/archive-filter.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { exactGeneration, extentsBetween, historyFrom, unknownHistory } from '../../guest/disk-changes.js';
+import {
+  exactGeneration,
+  extentsBetween,
+  historyFrom,
+  historyOfDisks,
+  unknownHistory,
+} from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
+import type { DiskLayout } from '../../guest/record.js';
 import type { DiskOrigin } from '../../guest/schedule.js';
 import type { DiskLink } from '../../hosts/disk-link.js';
-import type { HeldDisks } from '../../hosts/disk-session.js';
+import type { DiskState, HeldDisks } from '../../hosts/disk-session.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
-import { asFalconError, FalconError } from '../../lib/errors.js';
-import { listed } from '../../lib/names.js';
+import { asFalconError } from '../../lib/errors.js';
+import type { FalconError } from '../../lib/errors.js';
 import type { PointReader } from '../archive/point-reader.js';
 import type { Work } from '../archive/work.js';
+import type { DiskPlan } from './disk-plan.js';
 
 export interface Target {
   readonly name: string;
@@ -32,9 +40,12 @@ export interface Source {
   readonly history: DiskHistory & DiskOrigin;
   /** When it was taken, in ms since 1970. */
   readonly at: number;
+  readonly names: readonly string[];
   /** Of the disks that get it, in MiB. None is smaller than the point's. */
   readonly sizes: readonly number[];
   readonly variables: Uint8Array | null;
+  /** What each member stores with these disks. */
+  readonly layout: DiskLayout;
 }
 
 /** Within the safe integers, as a daemon's. */
@@ -44,68 +55,87 @@ export function newBranchId(): number {
 
 /** Why the point's disks cannot become those of `vm`; null: they can. */
 export function whyIncompatible({ manifest: { vm: saved } }: PointReader, vm: QemuVmConfig): string | null {
-  const [then, now] = [saved, vm].map(({ disks }) => listed(disks.map(({ name }) => name)));
   if (saved.mac !== vm.mac) return `the point is of another VM, with the MAC address ${saved.mac}`;
-  if (then !== now) return `the point has the disks ${then}, and the VM has ${now}`;
   if (saved.firmware !== vm.firmware)
     return `the point has the firmware ${saved.firmware}, and the VM has ${vm.firmware}`;
   return null;
 }
 
 /** Errors: those of PointReader. */
-export async function sourceOf(point: PointReader, { disks, firmware }: QemuVmConfig): Promise<Source> {
+export async function sourceOf(point: PointReader, { disks, layout }: DiskPlan): Promise<Source> {
   const sizes = disks.map(({ sizeMiB }) => sizeMiB);
   return {
     read: point.read.bind(point),
     history: (await point.history()) ?? unknownHistory(sizes),
     at: Date.parse(point.manifest.createdAt),
+    names: disks.map(({ name }) => name),
     sizes,
-    variables: firmware === 'uefi' ? await point.readFile('.uefi-vars') : null,
+    layout,
+    variables: point.manifest.vm.firmware === 'uefi' ? await point.readFile('.uefi-vars') : null,
   };
 }
 
 /** Neither damage nor its repair is a write of the guest, so generations do not show where they have struck. */
 export function isSplitByDamage(
-  { history, at }: Source,
+  { history, at }: Pick<Source, 'history' | 'at'>,
   { diskDamageAt = 0, readFrom }: DiskOrigin,
 ): boolean {
   return (history.diskDamageAt ?? 0) > diskDamageAt || diskDamageAt > at || history.readFrom !== readFrom;
 }
 
-/** For each disk, where it may differ from the point; null: anywhere. */
+/** For each disk of the point, where the member's may differ from it; null: anywhere. */
 export function changedRanges(
-  source: Source,
-  { history, origin }: Omit<HeldDisks, 'isBlank'>,
+  source: Pick<Source, 'history' | 'at' | 'names' | 'sizes'>,
+  { history, origin, names, hasDevices }: DiskState,
 ): Range[][] | null {
-  if (history?.sizes.length !== source.sizes.length || isSplitByDamage(source, origin)) return null;
-  if (history.sizes.some((size, disk) => size > source.sizes[disk]!)) return null;
+  if (history?.sizes.length !== names.length || isSplitByDamage(source, origin)) return null;
+  const origins = source.names.map((name) => names.indexOf(name));
+  const own = historyOfDisks(history, origins, source.sizes);
+  const grows = own.sizes.join() !== source.sizes.join();
+  if (own.sizes.some((size, disk) => size > source.sizes[disk]!) || (grows && hasDevices)) return null;
   return (
-    extentsBetween(source.history, history, source.sizes)?.map((runs) =>
+    extentsBetween(source.history, own, source.sizes)?.map((runs) =>
       runs.map(([first, count]) => ({ start: first * mebibyte, length: count * mebibyte })),
     ) ?? null
   );
 }
 
-/** Passes on the writes that would make the disks of `target` equal to the point. Returns their bytes for each disk. */
+export function wholeDisks({ sizes }: Pick<Source, 'sizes'>): Range[][] {
+  return sizes.map((size) => [{ start: 0, length: size * mebibyte }]);
+}
+
+/** Errors: those of DiskSession.read. */
+export async function readRange(
+  link: Target['link'],
+  disk: string,
+  { start, length }: Range,
+): Promise<Buffer> {
+  const { buffer, byteOffset } = await link.call('read', disk, start, length);
+  return Buffer.from(buffer, byteOffset, length);
+}
+
+/** Passes on the writes that would make the disks of a member equal to the point. Returns their bytes for each disk. */
 export async function compare(
   source: Source,
-  { name, link }: Omit<Target, 'held'>,
-  changed: readonly (readonly Range[])[] | null,
+  { name, link, held }: Omit<Target, 'held'> & { readonly held: DiskState },
   work: Work,
   onWrites: (disk: number, writes: PageWrite[]) => Promise<void> = () => Promise.resolve(),
 ): Promise<number[]> {
-  const ranges = changed ?? source.sizes.map((size) => [{ start: 0, length: size * mebibyte }]);
+  const ranges = changedRanges(source, held) ?? wholeDisks(source);
   const total = ranges.flat().reduce((sum, { length }) => sum + length, 0);
   const advance = work.step(`comparing the disks of ${name} with the point`, total);
   const bytes = ranges.map(() => 0);
   for (const [disk, own] of ranges.entries()) {
-    const present = async ({ start, length }: Range): Promise<Buffer> => {
-      await advance(length);
-      const { buffer, byteOffset } = await link.call('read', disk, start, length);
-      return Buffer.from(buffer, byteOffset, length);
+    // A disk that the member gains begins as zeros.
+    const isNew = !held.names.includes(source.names[disk]!);
+    const present = async (range: Range): Promise<Buffer> => {
+      await advance(range.length);
+      return readRange(link, source.names[disk]!, range);
     };
     let [batch, batchBytes] = [[] as PageWrite[], 0];
-    for await (const { start: offset, length, data } of source.read(disk, own, present)) {
+    for await (const { start: offset, length, data } of source.read(disk, own, isNew ? undefined : present)) {
+      if (isNew) await advance(length);
+      if (isNew && data === null) continue;
       batch.push(data === null ? { offset, zeros: length } : { offset, content: data });
       bytes[disk]! += data?.length ?? 0;
       if ((batchBytes += length) < bounds.diskUpdateBatchBytes) continue;
@@ -132,16 +162,11 @@ export class PointUpdate {
 
   /** Changes no consistent disk. Members with equal disks share one transfer. Errors: those of PointReader. */
   async stage(targets: readonly Target[], work: Work): Promise<void> {
-    for (const { name, held } of targets)
-      if (held.history !== null && held.history.sizes.join() !== this.source.sizes.join())
-        this.failures.set(
-          name,
-          new FalconError('DISK_FAILED', `${name}: its disks have other sizes than the VM's`),
-        );
-    await Promise.all(targets.map((target) => this.attempt(target, () => target.link.call('begin'))));
+    const { layout } = this.source;
+    await Promise.all(targets.map((target) => this.attempt(target, () => target.link.call('begin', layout))));
     const groups = new Map<string, Target[]>();
     for (const target of targets.filter(({ name }) => !this.failures.has(name))) {
-      const content = this.contentOf(target);
+      const content = `${target.held.names.join()}: ${this.contentOf(target)}`;
       groups.set(content, [...(groups.get(content) ?? []), target]);
     }
     for (const group of groups.values()) await this.stageEqual(group, work);
@@ -170,7 +195,7 @@ export class PointUpdate {
       await first.link.call('write', disk, writes).finally(() => Promise.all(steps));
     };
     try {
-      const bytes = await compare(this.source, first, changedRanges(this.source, first.held), work, write);
+      const bytes = await compare(this.source, first, work, write);
       this.transferredBytes += bytes.reduce((sum, one) => sum + one, 0);
     } catch (error) {
       if (asFalconError(error).node !== first.name) throw error;

@@ -3,7 +3,6 @@ import { askRepository } from '../../api/archive/ask-repository.js';
 import { inheritedSchedule, machineIdentity } from '../../api/archive/repository-state.js';
 import type { RepositoryState } from '../../api/archive/repository-state.js';
 import { parseTarget } from '../../api/archive/target.js';
-import { idOf } from '../../api/config/membership.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { nextOrder } from '../../guest/schedule.js';
@@ -20,6 +19,7 @@ import { scheduleText } from '../observe/schedule-text.js';
 import { readStandby } from '../observe/standby.js';
 import { storedOrder } from '../observe/stored-order.js';
 import type { Output } from '../output.js';
+import { bootOnlyFrom, leadLayout } from './cluster-update.js';
 import { onEach, withMembers } from './members.js';
 import type { Member } from './members.js';
 import { standbyRecords } from './standby-report.js';
@@ -114,7 +114,7 @@ async function catchUp(directory: string, from: string, output: Output): Promise
 
 /** The hosts may hold different points, and their notes may name any host as the last that served. */
 async function chooseNewest(
-  { config }: OpenCluster,
+  place: OpenCluster,
   members: readonly Member[],
   wanted: string | null,
   output: Output,
@@ -129,18 +129,15 @@ async function chooseNewest(
   );
   const [newest] = candidates.sort((a, b) => timeOf(b) - timeOf(a));
   if (newest === undefined) {
-    if (wanted === null && members.length === config.nodes.length)
+    if (wanted === null && members.length === place.config.nodes.length)
       return output.say('no host has received a point, so the VM boots its own disks');
     throw new FalconError(
       'STANDBY_REFUSED',
       `no host that can be reached has received ${wanted ?? 'a point'}`,
     );
   }
-  const term = {
-    servedView: Math.max(1, ...members.map(({ state }) => state.servedView)),
-    count: 1 + Math.max(...members.map(({ state }) => state.count)),
-  };
-  await onEach(members, ({ link }) => link.call('choose', idOf(config, newest.name), term));
+  await leadLayout(place, members, newest);
+  await bootOnlyFrom(place, members, newest);
   const [at, age] = [
     new Date(timeOf(newest)).toISOString(),
     formatDuration(Math.max(0, Date.now() - timeOf(newest))),

@@ -2,9 +2,7 @@
 import { askRepository } from '../../api/archive/ask-repository.js';
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
-import type { ClusterConfig } from '../../api/config/config.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
-import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { withLock } from '../../hosts/vm-lock.js';
@@ -19,17 +17,16 @@ import { listPoints } from '../archive/point-commands.js';
 import { openPoint } from '../archive/point-link.js';
 import type { PointReader } from '../archive/point-reader.js';
 import { Work } from '../archive/work.js';
-import { updateHostConfig, updateOwnConfig } from '../config-update.js';
 import { nameOfVm } from '../known-vms.js';
 import { originOf, writeOrigin } from '../lifecycle/twins.js';
 import { readStandby } from '../observe/standby.js';
 import type { StandbyStatus } from '../observe/standby.js';
 import type { Confirm, Output } from '../output.js';
 import { stepProgress } from '../progress.js';
+import { updateEach } from './cluster-update.js';
 import { onEach, serversAmong, withMembers } from './members.js';
 import type { Member } from './members.js';
-import { newBranchId, PointUpdate, sourceOf, whyIncompatible } from './point-update.js';
-import type { Target } from './point-update.js';
+import { whyIncompatible } from './point-update.js';
 import { standbyRecords, StandbyReporter } from './standby-report.js';
 
 export interface Conversion {
@@ -167,23 +164,13 @@ async function convert(
 }
 
 async function update(job: Job): Promise<void> {
-  const { place, from, point, members, work, output } = job;
+  const { place, from, point, members, output } = job;
   const { name, manifest } = point;
   if (manifest.cluster !== place.config.cluster && originOf(place.directory)?.from !== manifest.cluster)
     writeOrigin(place.directory, { from: manifest.cluster, allowTwin: false });
   const due = serversAmong(members).filter(({ state }) => state.standby?.point?.at !== manifest.createdAt);
   if (due.length === 0) return output.out(`the standby has the newest point, ${name}`);
-  const source = await sourceOf(point, qemuVmOf(await growDisks(job)));
-  const update = new PointUpdate(source, newBranchId());
-  const targets: Target[] = [];
-  await onEach(due, (member) =>
-    member.link.call('hold').then(
-      (held) => void targets.push({ ...member, held }),
-      (error: unknown) => void update.failures.set(member.name, asFalconError(error)),
-    ),
-  );
-  await update.stage(targets, work);
-  await update.commit(null, targets);
+  const { update, source } = await updateEach(place, members, due, job);
   const updated = due.filter((member) => !update.failures.has(member.name));
   const { diskDamageAt, readFrom } = source.history;
   const record: StandbyRecord = {
@@ -199,19 +186,6 @@ async function update(job: Job): Promise<void> {
   const [failure, ...more] = update.failures.values();
   for (const other of more) output.say(formatError(other));
   if (failure !== undefined) throw failure;
-}
-
-/** The disks follow the point's growth. Returns the new configuration. */
-async function growDisks({ place, point, members }: Job): Promise<ClusterConfig> {
-  const grown = (config: ClusterConfig): ClusterConfig => {
-    const vm = qemuVmOf(config);
-    const sizes = point.manifest.vm.disks.map(({ sizeMiB }) => sizeMiB);
-    if (vm.disks.every(({ sizeMiB }, at) => sizeMiB >= sizes[at]!)) return config;
-    const disks = vm.disks.map((disk, at) => ({ ...disk, sizeMiB: Math.max(disk.sizeMiB, sizes[at]!) }));
-    return { ...config, vm: { ...vm, disks } };
-  };
-  for (const { name } of members) await updateHostConfig(place.host(name), grown);
-  return (await updateOwnConfig(place.directory, grown)).config;
 }
 
 /** Updates after each new point, and repeats what fails. Returns after a promotion or a signal. */

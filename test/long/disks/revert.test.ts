@@ -9,6 +9,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { fillVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
@@ -141,6 +142,23 @@ void t.test('a guest that counts its boots', options(), async (t) => {
     t.match(await falcon(...revert), { status: 0 });
     t.equal(await boots(2), 2);
     t.equal(readFileSync(diskOf('h1')).length, 8 * mebibyte);
+    t.match(await falcon('verify', directory, '--disks'), { status: 0 });
+  });
+
+  await t.test('across an added disk and back, with a server whose replica is stopped', async (t) => {
+    const names = (): string[] => qemuVmOf(loadConfig(directory)).disks.map(({ name }) => name);
+    t.match(await falcon('disk', 'add', directory, '--size', '4M'), { status: 0 });
+    const count = (await boots(1)) + 1;
+    await reset(count);
+    t.same(names(), ['disk0', 'disk1']);
+    const { out } = await falcon(...revert);
+    t.equal(await boots(2), 2);
+    t.same(names(), ['disk0']);
+    const away = (await withProtection(cluster)).node === 'h1' ? 'h2' : 'h1';
+    t.match(await falcon('down', directory, '--node', away), { status: 0 });
+    t.match(await falcon(...revert.with(2, /before-revert-\w+/.exec(out)![0])), { status: 0 });
+    t.equal(await boots(count + 1), count + 1);
+    t.same(names(), ['disk0', 'disk1']);
     t.match(await falcon('verify', directory, '--disks'), { status: 0 });
   });
   t.match(await falcon('points', 'remove', directory, 'first'), { status: 0 });

@@ -21,6 +21,7 @@ const replaced = [
   'operations/archive/vm-points',
   'operations/archive/point-link',
   'operations/archive/snapshot',
+  'operations/revert/repository-trial',
 ];
 
 registerHooks({

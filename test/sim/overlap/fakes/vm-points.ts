@@ -4,3 +4,7 @@ export * from '../../../../src/operations/archive/vm-points.js';
 export function locatePoint(_place: unknown, choice: unknown): Promise<object> {
   return Promise.resolve({ repository: { target: { ssh: null, directory: '/points' }, host: null }, choice });
 }
+
+export function scheduledRepository(): Promise<null> {
+  return Promise.resolve(null);
+}
