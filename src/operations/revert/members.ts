@@ -13,6 +13,11 @@ export interface Member {
   readonly state: MemberState;
 }
 
+/** A member of a standby that lacks its record, and was never chosen or served, has lost its directory instead. */
+export function isPromoted({ state }: Member): boolean {
+  return state.standby === null && state.servedView > 0;
+}
+
 /**
  * Runs `work`, and then ends all sessions. `quorum`: how many members must be reachable.
  * Errors: HOST_UNREACHABLE, CHANGE_REFUSED, VERSION_MISMATCH, those of `work`.

@@ -20,7 +20,7 @@ import { readStandby } from '../observe/standby.js';
 import { storedOrder } from '../observe/stored-order.js';
 import type { Output } from '../output.js';
 import { bootOnlyFrom, leadLayout } from './cluster-update.js';
-import { onEach, withMembers } from './members.js';
+import { isPromoted, onEach, withMembers } from './members.js';
 import type { Member } from './members.js';
 import { standbyRecords } from './standby-report.js';
 import { updateStandby } from './standby.js';
@@ -45,12 +45,14 @@ export async function promote(directory: string, allowTwin: boolean, output: Out
   if (!allowTwin) await refuseRunningOriginal(before);
   await refuseTwin(before, allowTwin, output);
   // If an earlier promotion has released a host, it has chosen the disks, and the VM may have served since.
-  const isRepeated = (await standbyRecords(before)).includes(null);
+  const isRepeated = await withMembers(before, 'majority', { ...output, say: () => undefined }, (members) =>
+    Promise.resolve(members.some(isPromoted)),
+  );
   const takeover = isRepeated ? null : await takeRepository(before, standby.from, output);
   // The update may have changed its disks.
   const place = openCluster(directory);
   await withMembers(place, 'majority', output, async (members) => {
-    const waiting = members.filter(({ state }) => state.standby !== null);
+    const waiting = members.filter((member) => !isPromoted(member));
     if (waiting.length === members.length) {
       if (takeover === null)
         throw new FalconError('HOST_UNREACHABLE', 'the host that was promoted before has gone');
@@ -64,7 +66,6 @@ export async function promote(directory: string, allowTwin: boolean, output: Out
 /** The first site stops serving when it finds the repository taken, so all that can fail comes first. */
 async function takeRepository(place: OpenCluster, from: string, output: Output): Promise<Takeover> {
   const { directory, config } = place;
-  await withMembers(place, 'majority', { ...output, say: () => undefined }, () => Promise.resolve());
   const found = await askRepository(from, {}).catch(asFalconError);
   // A directory that is not mounted is no repository.
   if (found instanceof FalconError && ['HOST_UNREACHABLE', 'BACKUP_INVALID'].includes(found.code)) {

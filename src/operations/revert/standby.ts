@@ -24,7 +24,7 @@ import type { StandbyStatus } from '../observe/standby.js';
 import type { Confirm, Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { updateEach } from './cluster-update.js';
-import { onEach, serversAmong, withMembers } from './members.js';
+import { isPromoted, onEach, serversAmong, withMembers } from './members.js';
 import type { Member } from './members.js';
 import { whyIncompatible } from './point-update.js';
 import { standbyRecords, StandbyReporter } from './standby-report.js';
@@ -113,7 +113,7 @@ async function updateLocked(
       const running = members.filter(({ state }) => state.running).map(({ name }) => name);
       if (running.length > 0)
         throw refusal(`the VM's replicas run on ${listed(running)}; stop them with falcon down`);
-      if (conversion === null) requireFollowing(job);
+      if (conversion === null) await requireFollowing(job);
       else await convert(job, conversion);
       await update(job);
     });
@@ -131,15 +131,18 @@ async function requireStandby(place: OpenCluster): Promise<StandbyStatus> {
 }
 
 /** Without an operator, nothing that is newer than the point is overwritten. Errors: STANDBY_REFUSED. */
-function requireFollowing({ members, point, from }: Job): void {
-  const promoted = members.find(({ state }) => state.standby === null);
+async function requireFollowing({ members, point, from, repository }: Job): Promise<void> {
+  const promoted = members.find(isPromoted);
   if (promoted !== undefined) throw refusal(`${promoted.name} was promoted; --from overwrites its disks`);
   const ahead = members.find(({ state }) => (state.standby?.point?.at ?? '') > point.manifest.createdAt);
   if (ahead !== undefined)
     throw refusal(`${ahead.name} has a newer point than any in ${from}; --from overwrites it`);
+  const emptied = members.filter(({ state }) => state.standby === null);
+  await onEach(emptied, ({ link }) => link.call('hold'));
+  await onEach(emptied, ({ link }) => link.call('setStandby', { from, repository, point: null }));
 }
 
-/** Every member gets its record before any disk changes. So a member without one has been promoted. */
+/** Every member gets its record before any disk changes. */
 async function convert(
   { place, from, repository, point, members }: Job,
   { confirm }: Conversion,
