@@ -154,15 +154,8 @@ async function inherit(
   output: Output,
 ): Promise<void> {
   const known = state ?? lastKnown(members);
-  // A path on this machine may mean nothing on the hosts.
-  const theirs = known?.schedule?.target;
-  const prefersTheirs =
-    hasMachines(place) &&
-    parseTarget(from).ssh === null &&
-    theirs !== undefined &&
-    parseTarget(theirs).ssh !== null;
-  const target = prefersTheirs ? theirs : from;
   const isTaken = state?.owner === place.config.cluster;
+  const target = isTaken ? await targetOnHosts(place, from, state, output) : from;
   const tenure: Tenure = {
     ...{ target, repository: known?.id ?? null, term: known?.term ?? 0 },
     ...(!isTaken && { isClaimed: true }),
@@ -183,6 +176,29 @@ async function inherit(
     output.say(
       `warning: the repository has no schedule; ${falconCommand('schedule', place.directory, '--to', target)} sets one`,
     );
+}
+
+/** A path on this machine may mean nothing on the hosts. They then use the first site's target, unless `from` is only a copy of that. */
+async function targetOnHosts(
+  place: OpenCluster,
+  from: string,
+  { schedule }: RepositoryState,
+  output: Output,
+): Promise<string> {
+  const theirs = schedule?.target;
+  if (
+    !hasMachines(place) ||
+    parseTarget(from).ssh !== null ||
+    theirs === undefined ||
+    parseTarget(theirs).ssh === null
+  )
+    return from;
+  const there = await askRepository(theirs, {}).catch(() => null);
+  if (there === null || there.owner === place.config.cluster) return theirs;
+  output.say(
+    `warning: ${from} is a copy of ${theirs}, which the first site keeps, so that site can still serve`,
+  );
+  return from;
 }
 
 /** A host that has missed the promotion accepts the repository too, if it is the one that it has followed. */
