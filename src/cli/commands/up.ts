@@ -1,4 +1,5 @@
 import { FalconError } from '../../lib/errors.js';
+import { sleep } from '../../lib/time.js';
 import { startCluster } from '../../operations/lifecycle/start.js';
 import { promote } from '../../operations/revert/promote.js';
 import type { Command } from '../command.js';
@@ -26,7 +27,13 @@ export const up: Command = {
     const [node, allowTwin] = [options.value('node'), options.flag('allow-twin')];
     if (options.flag('promote') && node !== null)
       throw new FalconError('USAGE', '--promote starts the whole VM: it cannot be used with --node');
-    if (options.flag('promote')) await promote(directory, allowTwin, output);
+    const waitMs = options.flag('promote') ? await promote(directory, allowTwin, output) : 0;
+    if (waitMs > 0) {
+      output.say(
+        `waiting ${Math.ceil(waitMs / 1000)} s, in which a first site that still runs stops serving`,
+      );
+      await sleep(waitMs);
+    }
     return startCluster(
       directory,
       {

@@ -9,9 +9,11 @@ import { nextOrder } from '../../guest/schedule.js';
 import type { Tenure } from '../../guest/tenure.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { falconCommand } from '../../lib/shell.js';
+import { monotonicMs } from '../../lib/time.js';
 import { formatDuration } from '../../lib/units.js';
 import { listPoints } from '../archive/point-commands.js';
 import { refuseRunningOriginal, refuseTwin } from '../lifecycle/twins.js';
@@ -32,16 +34,19 @@ interface Takeover {
   readonly point: string | null;
   /** null: the repository has not answered. */
   readonly state: RepositoryState | null;
+  /** The monotonic time by which a first site that still runs has read the takeover. */
+  readonly noticedAt: number;
 }
 
 /**
  * Takes the repository, its newest point and its schedule, and allows the replicas to start. It does nothing to a cluster
- * that is no standby. Errors: TWIN_RUNNING, HOST_UNREACHABLE, those of updateStandby.
+ * that is no standby. Returns how long the start has to wait, so that the two sites never serve together.
+ * Errors: TWIN_RUNNING, HOST_UNREACHABLE, those of updateStandby.
  */
-export async function promote(directory: string, allowTwin: boolean, output: Output): Promise<void> {
+export async function promote(directory: string, allowTwin: boolean, output: Output): Promise<number> {
   const before = openCluster(directory);
   const standby = await readStandby(before);
-  if (standby === null) return;
+  if (standby === null) return 0;
   if (!allowTwin) await refuseRunningOriginal(before);
   await refuseTwin(before, allowTwin, output);
   // If an earlier promotion has released a host, it has chosen the disks, and the VM may have served since.
@@ -61,6 +66,7 @@ export async function promote(directory: string, allowTwin: boolean, output: Out
     } else await inheritLate(place, waiting);
     await onEach(waiting, ({ link }) => link.call('setStandby', null));
   });
+  return Math.max(0, (takeover?.noticedAt ?? 0) - monotonicMs());
 }
 
 /** The first site stops serving when it finds the repository taken, so all that can fail comes first. */
@@ -70,7 +76,7 @@ async function takeRepository(place: OpenCluster, from: string, output: Output):
   // A directory that is not mounted is no repository.
   if (found instanceof FalconError && ['HOST_UNREACHABLE', 'BACKUP_INVALID'].includes(found.code)) {
     output.say(`warning: the standby gets no last update: ${found.message}`);
-    return { from, point: null, state: null };
+    return { from, point: null, state: null, noticedAt: 0 };
   }
   await catchUp(directory, from, output);
   const take = { ...machineIdentity(qemuVmOf(openCluster(directory).config)), id: null, term: null };
@@ -78,8 +84,17 @@ async function takeRepository(place: OpenCluster, from: string, output: Output):
     output.say(`warning: the repository cannot be taken: ${messageOf(error)}`);
     return found instanceof FalconError ? null : found;
   });
+  const noticedAt =
+    state?.owner === config.cluster && state.schedule !== null
+      ? monotonicMs() + bounds.ownerCheckMs + bounds.ownerRetryMs
+      : 0;
   // The first site may have stored another point meanwhile.
-  return { from, point: await catchUp(directory, from, output), state };
+  const point = await catchUp(directory, from, output).catch((error: unknown) => {
+    if (asFalconError(error).code !== 'HOST_UNREACHABLE') throw error;
+    output.say(`warning: the repository has become unreachable: ${messageOf(error)}`);
+    return null;
+  });
+  return { from, point, state, noticedAt };
 }
 
 /** Returns the newest point, which at least one server then has; null: the standby has a later one. */
