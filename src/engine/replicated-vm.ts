@@ -77,7 +77,7 @@ export class ReplicatedVm {
   >;
   readonly record: Pick<
     SharedRecord,
-    'current' | 'commit' | 'propose' | 'adopt' | 'adoptShape' | 'onPeerUp' | 'idle'
+    'current' | 'commit' | 'propose' | 'adopt' | 'adoptSchedule' | 'adoptShape' | 'onPeerUp' | 'idle'
   >;
   readonly sessions: Pick<
     SessionDriver,

@@ -282,6 +282,8 @@ export const defaultBounds = {
   ownerCheckMs: 15_000,
   ownerRetryMs: 2_000,
   ownerTickMs: 1_000,
+  /** The other servers read it so often, in case the primary cannot. */
+  ownerBackupCheckMs: 60_000,
   /** A repository that has not reported its state after so long is unreachable. */
   repositoryAnswerMs: 30_000,
   /** A change of that state waits so long for another. */

@@ -38,9 +38,14 @@ class Member {
     const vm = {
       verdict: () => ({ members: [{ standing: 'in-sync' }] }),
       isolate: (isolation: Isolation | null) => (this.isolation = isolation),
-      record: { current: this.record, commit: async (part: object) => Object.assign(this.record, part) },
+      roster: { isReachable: () => this.role === 'backup' },
+      record: {
+        current: this.record,
+        commit: async (part: object) => Object.assign(this.record, part),
+        adoptSchedule: (schedule: ScheduleOrder) => (this.record.schedule = schedule),
+      },
     };
-    const engine = { primary: null, core: { status: { view: 2 } }, vm };
+    const engine = { primary: 0, core: { status: { view: 2 } }, vm };
     this.watch = new OwnerWatch({
       engine: Object.defineProperty(engine, 'role', { get: () => this.role }) as unknown as ReplicaEngine,
       ...{ cluster: 'a', machine: { mac: 'm', uuid: null }, whyRefused: () => null, warn: () => undefined },
@@ -66,10 +71,13 @@ class Member {
 
 void t.test('a start waits for the repository, and for seconds at most', async (t) => {
   t.equal(new Member(null, null).isolation, null, 'not without one');
-  for (const answer of [own, new Error('no route')]) {
+  for (const [answer, ms] of [
+    [own, 0],
+    [new Error('no route'), bounds.ownerRetryMs],
+  ] as const) {
     const member = new Member(scheduled, answer);
     t.same(member.isolation, waits);
-    t.equal(await member.run(0), null);
+    t.equal(await member.run(ms), null);
   }
   const member = new Member(scheduled, null);
   t.same(await member.run(bounds.replacedCheckMs - bounds.ownerTickMs), waits);
@@ -87,6 +95,16 @@ void t.test('a site that runs through a partition is isolated after it, and stay
   t.same(await restarted.run(60_000), replaced);
   restarted.answer = { ...own, term: 2 };
   t.equal(await restarted.run(bounds.ownerCheckMs), null, 'until it owns the repository again');
+});
+
+void t.test('a backup passes a successor on to a primary that cannot read the repository', async (t) => {
+  const backup = new Member(scheduled, own);
+  backup.role = 'backup';
+  await backup.run(0);
+  backup.answer = taken;
+  await backup.run(bounds.ownerBackupCheckMs);
+  t.match(backup.record.schedule, { view: 1, count: 2, tenure: { successor: 'b' } });
+  t.same(await new Member(backup.record.schedule!, new Error('no key')).run(60_000), replaced);
 });
 
 void t.test('a site that had no primary asks before it serves again', async (t) => {

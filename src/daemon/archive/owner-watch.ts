@@ -1,6 +1,6 @@
 /**
- * Isolates the VM of a site that another has replaced (src/guest/tenure.ts). The primary reads its repository's owner at
- * intervals. After a start, or a time without a primary, each server reads it before it may serve, and waits a few seconds
+ * Isolates the VM of a site that another has replaced (src/guest/tenure.ts). Each server reads its repository's owner at
+ * intervals, the primary more often. After a start, or a time without a primary, each server reads it before it may serve, and waits a few seconds
  * at most for that.
  */
 import { askRepository } from '../../api/archive/ask-repository.js';
@@ -79,13 +79,13 @@ export class OwnerWatch {
     this.watchPrimary(now);
     const { view } = engine.core.status;
     const isNew = this.asked?.view !== view || this.asked.order !== this.order;
-    const isDue = engine.role === 'primary' && (isNew || now >= this.dueAt);
-    if (this.asking === null && this.waitsUntil !== Infinity && (isDue || this.waitsUntil > 0))
-      void this.ask();
+    const isDue = now >= this.dueAt || (engine.role === 'primary' && isNew);
+    if (this.asking === null && this.waitsUntil !== Infinity && isDue) void this.ask();
     if (now >= this.waitsUntil) this.waitsUntil = 0;
     if (this.waitsUntil === 0) confirmedAt = this.ledAt;
     this.isolate();
     if (engine.role === 'primary') void this.record(view);
+    else this.passOn();
   }
 
   private get order(): ScheduleOrder | undefined {
@@ -107,7 +107,7 @@ export class OwnerWatch {
   /** A site that has not served for a while may have been replaced for that reason. */
   private watchPrimary(now: number): void {
     if (now - this.ledAt > bounds.leaderlessMs) {
-      this.waitsUntil = Infinity;
+      [this.waitsUntil, this.dueAt] = [Infinity, 0];
       this.abort();
     }
     if (this.tenure !== null && !this.hasPrimary) return;
@@ -148,9 +148,12 @@ export class OwnerWatch {
       if (this.failures++ === 0) warn(`the owner of ${target} cannot be read: ${messageOf(error)}`);
     }
     const retryMs = this.failures === 0 ? Infinity : bounds.ownerRetryMs * this.failures;
-    this.dueAt = monotonicMs() + Math.min(retryMs, bounds.ownerCheckMs);
+    const now = monotonicMs();
+    this.dueAt =
+      now + (engine.role === 'primary' ? Math.min(retryMs, bounds.ownerCheckMs) : bounds.ownerBackupCheckMs);
     this.asking = null;
-    this.waitsUntil = 0;
+    // Another server may reach the repository, and pass its answer on.
+    this.waitsUntil = this.failures === 0 ? 0 : Math.min(this.waitsUntil, now + bounds.ownerRetryMs);
     this.look();
   }
 
@@ -162,6 +165,16 @@ export class OwnerWatch {
     if (engine.role !== 'primary') return {};
     if (isClaimed === true) return { cluster, take: { ...machine, id, term: id === null ? null : term } };
     return schedule?.repository === id && id !== null ? { cluster, ...reportOf(schedule) } : {};
+  }
+
+  /** The primary may lack the mount or the key. The members merge their records, so a successor needs no commit. */
+  private passOn(): void {
+    const { order, tenure: known, state } = this;
+    if (order === undefined || known === null || state === null || known.successor !== undefined) return;
+    const tenure = tenureAfter(this.ports.cluster, known, state);
+    if (tenure.successor === undefined) return;
+    const next = nextOrder(order, { schedule: order.schedule, tenure }, order.view, Date.now());
+    inEngine(() => this.ports.engine.vm.record.adoptSchedule(next));
   }
 
   /** A change that fails is repeated at the next look. */

@@ -9,6 +9,7 @@ import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { majorityOf } from '../../guest/protection.js';
 import { covers, emptyRecord } from '../../guest/record.js';
 import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.js';
+import type { ScheduleOrder } from '../../guest/schedule.js';
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
@@ -107,6 +108,11 @@ export class SharedRecord {
    */
   adoptShape(shape: ShapeOrder): void {
     this.value.learn({ ...emptyRecord, shape });
+  }
+
+  /** Records that another site has replaced this one, as a member that is not the primary has learnt it. */
+  adoptSchedule(schedule: ScheduleOrder): void {
+    this.value.learn({ ...emptyRecord, schedule });
   }
 
   isStoredByMajority(part: Partial<ClusterRecord>): boolean {
