@@ -286,6 +286,8 @@ export const defaultBounds = {
   ownerBackupCheckMs: 60_000,
   /** A repository that has not reported its state after so long is unreachable. */
   repositoryAnswerMs: 30_000,
+  /** A caller that polls waits so long instead. Each request that it abandons on hung storage leaves a process there. */
+  repositoryHangMs: 900_000,
   /** A change of that state waits so long for another. */
   repositoryStateLockMs: 10_000,
   /** The most days, and weeks, of a retention. */

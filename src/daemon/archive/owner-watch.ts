@@ -79,6 +79,8 @@ export class OwnerWatch {
     this.watchPrimary(now);
     const { view } = engine.core.status;
     const isNew = this.asked?.view !== view || this.asked.order !== this.order;
+    // A request to a former repository may hang.
+    if (tenureOf(this.asked?.order)?.target !== this.tenure?.target) this.abort();
     const isDue = now >= this.dueAt || (engine.role === 'primary' && isNew);
     if (this.asking === null && this.waitsUntil !== Infinity && isDue) void this.ask();
     if (now >= this.waitsUntil) this.waitsUntil = 0;
@@ -139,7 +141,10 @@ export class OwnerWatch {
     try {
       const why = this.ports.whyRefused(target);
       if (why !== null) throw new Error(why);
-      const state = await ask(target, this.requestOf(tenure, machine), { signal });
+      const state = await ask(target, this.requestOf(tenure, machine), {
+        signal,
+        timeoutMs: bounds.repositoryHangMs,
+      });
       if (signal.aborted) return;
       this.found = { target, state };
       this.failures = 0;

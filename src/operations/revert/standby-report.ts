@@ -1,5 +1,6 @@
 /** A standby records in its repository how far it has followed, and the first site reads that there. */
 import { askRepository } from '../../api/archive/ask-repository.js';
+import type { AskOptions } from '../../api/archive/ask-repository.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
@@ -27,13 +28,17 @@ export class StandbyReporter {
   /** Reports now and at intervals, also during an update, which can take hours. */
   repeat(problem: () => string | null): Disposable {
     let running: Promise<unknown> | null = null;
-    const report = (): void => void (running ??= this.report(problem()).finally(() => (running = null)));
+    const [stack, ended] = [new DisposableStack(), new AbortController()];
+    const how = { timeoutMs: bounds.repositoryHangMs, signal: ended.signal };
+    const report = (): void => void (running ??= this.report(problem(), how).finally(() => (running = null)));
     report();
-    return setInterval(report, bounds.standbyReportMs);
+    stack.use(setInterval(report, bounds.standbyReportMs));
+    stack.defer(() => ended.abort());
+    return stack;
   }
 
   /** `problem`: why the last update has failed. It never fails, since a standby that may only read still follows. */
-  async report(problem: string | null): Promise<void> {
+  async report(problem: string | null, how: AskOptions = {}): Promise<void> {
     const { place, isContinuous } = this;
     const records = await standbyRecords(place);
     const timeOf = (record: StandbyRecord | null): string => record?.point?.at ?? '';
@@ -42,10 +47,10 @@ export class StandbyReporter {
     const point = newest.point?.name ?? null;
     const follows = { point, problem: problem?.slice(0, bounds.logLineMaxChars) ?? null, isContinuous };
     try {
-      await askRepository(newest.from, { cluster: place.config.cluster, follows });
+      await askRepository(newest.from, { cluster: place.config.cluster, follows }, how);
       this.hasFailed = false;
     } catch (error) {
-      if (!this.hasFailed && problem === null)
+      if (!this.hasFailed && problem === null && how.signal?.aborted !== true)
         this.output.say(`warning: the first site cannot watch this standby: ${messageOf(error)}`);
       this.hasFailed = true;
     }
