@@ -98,9 +98,13 @@ async function prepareRepository(place: OpenCluster, name: string, output: Outpu
     return fullestServer(known.stores).place;
   }
   // Reverts leave unnamed points, and no schedule would expire them.
-  const expired = index.points.filter(
-    ({ label, createdAt }) => label === null && Date.parse(createdAt) < Date.now() - dayMs,
-  );
+  // The newest stays, since the one before it may hold what a revert has discarded.
+  const live = index.points
+    .filter(({ isRemoved }) => !isRemoved)
+    .toSorted((a, b) => a.createdAt.localeCompare(b.createdAt));
+  const expired = live
+    .slice(0, -1)
+    .filter(({ label, createdAt }) => label === null && Date.parse(createdAt) < Date.now() - dayMs);
   // A server that was away may also have a removed point of this name.
   const removals = indexOfEntries(expired.map((entry) => ({ ...entry, isRemoved: true })));
   return fullestServer(await shareIndex(known.stores, removals)).place;
