@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 
 import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { askRepository } from '../../api/archive/ask-repository.js';
 import { keepingOf, retentionIn } from '../../api/archive/repository-state.js';
 import type { RepositoryState } from '../../api/archive/repository-state.js';
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
@@ -145,6 +146,8 @@ async function checkTarget(
   output: Output,
 ): Promise<Pick<Schedule, 'target' | 'repository'>> {
   const target = formatTarget(given);
+  // Otherwise the repository would be taken, and no schedule set.
+  if (continues && given.ssh !== null) await askRepository(target, {}).catch(throwMismatch);
   const running = answered(await fetchAll(place)).map(({ node }) => node);
   const found = new Map<string, string>();
   for (const { name } of place.config.nodes.filter(({ vm }) => vm)) {
@@ -255,4 +258,8 @@ export async function scheduledRetention(place: OpenCluster): Promise<Retention 
   if (schedule === null) return null;
   const { retention } = await repositoryStatus(await scheduledTarget(place));
   return longerOf(retention, retentionIn(schedule));
+}
+
+function throwMismatch(error: unknown): void {
+  if (asFalconError(error).code === 'VERSION_MISMATCH') throw error;
 }
