@@ -15,14 +15,14 @@ import {
   settleDisks,
 } from '../adapters/disks/disk-update.js';
 import type { DiskHistory, DiskLayout, PageWrite, SettledDisks } from '../adapters/disks/disk-update.js';
-import { committedLayout } from '../adapters/disks/redo-log.js';
+import { committedLayout, keepEarlierImage } from '../adapters/disks/redo-log.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { lockArchive } from '../adapters/snapshot/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
 import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
-import { storeLayout, withLayout } from '../api/directory/disk-layout.js';
+import { returningDisks, storeLayout, withLayout } from '../api/directory/disk-layout.js';
 import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import type { StandbyRecord } from '../api/directory/standby.js';
 import { storedDiskOrigin, storedRecord, storeInheritance } from '../api/directory/stored-record.js';
@@ -185,7 +185,9 @@ export class DiskSession {
   /** For a member whose images are not updated. Errors: CONFIG_INVALID, CONFIG_UNREADABLE. */
   setLayout(layout: DiskLayout): void {
     assert(this.held !== null, "only a stopped member's layout is changed");
-    storeLayout(this.host.place.directory, this.host.node.name, layout);
+    const { place, node } = this.host;
+    returningDisks(place, withLayout(place, layout), node.name).forEach(keepEarlierImage);
+    storeLayout(place.directory, node.name, layout);
     this.host = this.find();
   }
 

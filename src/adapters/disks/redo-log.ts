@@ -170,16 +170,19 @@ function stagedIn(folder: string): string[] {
 }
 
 /** An image from before the disk was removed holds data that no point may have, so it is kept as `NAME.raw.1`. */
+export function keepEarlierImage({ path }: DiskPlace): void {
+  const earlier = lstatSync(path, { throwIfNoEntry: false });
+  if (earlier === undefined || (earlier.isFile() && earlier.blocks === 0)) return;
+  let number = 1;
+  while (lstatSync(`${path}.${number}`, { throwIfNoEntry: false }) !== undefined) number++;
+  renameSync(path, `${path}.${number}`);
+  syncDirectory(dirname(path));
+}
+
 function install(disk: DiskPlace): void {
   const [{ path }, staged] = [disk, stagedImage(disk).path];
   if (!existsSync(staged)) return;
-  const earlier = lstatSync(path, { throwIfNoEntry: false });
-  if (earlier !== undefined && (!earlier.isFile() || earlier.blocks > 0)) {
-    let number = 1;
-    while (lstatSync(`${path}.${number}`, { throwIfNoEntry: false }) !== undefined) number++;
-    renameSync(path, `${path}.${number}`);
-    syncDirectory(dirname(path));
-  }
+  keepEarlierImage(disk);
   renameSync(staged, path);
   syncDirectory(dirname(path));
 }

@@ -1,11 +1,12 @@
 /** Gives a stopped member another set of disks, or larger ones, in its configuration and its cluster record. */
 import { emptyRecord, mergeRecords } from '../../guest/record.js';
 import type { ClusterRecord, DiskLayout } from '../../guest/record.js';
+import type { DiskPlace } from '../../lib/disks.js';
 import { replaceFile } from '../../lib/forced-file.js';
 import type { ClusterConfig } from '../config/config.js';
-import { loadConfig, nodePaths, writeConfig, type ClusterPlace } from './cluster.js';
+import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig, type ClusterPlace } from './cluster.js';
 import { recordFile, storedRecord } from './stored-record.js';
-import { withShape } from './vm-shape.js';
+import { qemuVmOf, withShape } from './vm-shape.js';
 
 /** A disk that is larger already stays so. */
 export function withDiskSizes(config: ClusterConfig, sizes: ClusterRecord['disks']): ClusterConfig {
@@ -22,6 +23,18 @@ export function withDiskSizes(config: ClusterConfig, sizes: ClusterRecord['disks
 export function withLayout(place: ClusterPlace, { shape, disks }: DiskLayout): ClusterConfig {
   const next = withDiskSizes(shape === undefined ? place.config : withShape(place, shape.current), disks);
   return JSON.stringify(next) === JSON.stringify(place.config) ? place.config : next;
+}
+
+/** The disks that `node` has had before, and gets back with `next`. */
+export function returningDisks(
+  { directory, config }: ClusterPlace,
+  next: ClusterConfig,
+  node: string,
+): DiskPlace[] {
+  const { removedDisks = [] } = qemuVmOf(config);
+  return diskPlaces({ directory, config: next }, nodeNamed(next, node)).filter(({ name }) =>
+    removedDisks.includes(name),
+  );
 }
 
 /**

@@ -2,8 +2,10 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { keepEarlierImage } from '../../adapters/disks/redo-log.js';
 import { requireNewDevices } from '../../adapters/new-devices.js';
 import type { ClusterConfig } from '../../api/config/config.js';
+import { returningDisks } from '../../api/directory/disk-layout.js';
 import { newDevicesOf } from '../../api/directory/next-shape.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
@@ -154,7 +156,12 @@ export class ShapeFollower implements ReplicaRestarts {
     const { running, engine, log } = this.ports;
     this.paths.require(shape);
     engine().vm.admin.shape.retire();
-    await running.change((config) => withShape({ directory: this.place.directory, config }, shape));
+    await running.change((config) => {
+      const place = { directory: this.place.directory, config };
+      const next = withShape(place, shape);
+      returningDisks(place, next, this.node).forEach(keepEarlierImage);
+      return next;
+    });
     if (!isHotPlug) await replaceFileAsync(this.marker, `${shape.id}\n`);
     this.isHotPlug = isHotPlug;
     this.written = shape.id;
