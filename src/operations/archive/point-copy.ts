@@ -8,7 +8,9 @@ import { extentsBetween, unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import type { DiskOrigin } from '../../guest/schedule.js';
 import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { formatBytes } from '../../lib/units.js';
 import { pump } from './archive-store.js';
 import type { RepositoryPlace } from './point-commands.js';
 import { pointChunkBytes, sizeOfFile } from './point-reader.js';
@@ -20,17 +22,25 @@ import type { Context } from './verifier.js';
 
 type PointHistory = DiskHistory & DiskOrigin;
 
-/** The copy has the point's `createdAt`, and no label. Errors: those of PointReader and of addPoint. */
+/** The copy has the point's `createdAt`, and no label. `neededBytes`: the room that it needs at least. Errors: BACKUP_FAILED, those of PointReader and of addPoint. */
 export async function copyPoint(
   point: PointReader,
   { target, host }: RepositoryPlace,
   context: Context,
   interrupt: Interrupt,
+  neededBytes = 0,
 ): Promise<void> {
   const order = { cluster: point.manifest.cluster, id: null, full: false, retention: null };
   await addPoint(
     () => openTarget({ ...target, host }, order, context, interrupt),
-    ({ base, receive }) => pump((sink) => sendPoint(point, sink, base), receive),
+    async ({ base, receive, freeBytes }) => {
+      if ((freeBytes ?? Infinity) < neededBytes)
+        throw new FalconError(
+          'BACKUP_FAILED',
+          `${formatBytes(freeBytes!)} is free, and the copy needs ${formatBytes(neededBytes)}`,
+        );
+      return pump((sink) => sendPoint(point, sink, base), receive);
+    },
     context.warn,
   );
 }

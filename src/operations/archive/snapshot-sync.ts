@@ -172,14 +172,14 @@ async function catchUp(job: CatchUp): Promise<void> {
   for (const entry of missingIn(job.state, job.stores.index)) {
     const sources = [...job.stores.states].flatMap(([source, { points }]) => {
       const [copy] = copiesOf(entry, points);
-      return copy?.problem === null ? [{ source, name: copy.name }] : [];
+      return copy?.problem === null ? [{ source, copy }] : [];
     });
     let failure: FalconError | null = new FalconError(
       'BACKUP_INVALID',
       `no reachable server has an intact copy of ${entry.label ?? entry.name}`,
     );
-    for (const { source, name } of sources) {
-      failure = await copyWhenFree(job, entry, source, name).then(() => null, asFalconError);
+    for (const { source, copy } of sources) {
+      failure = await copyWhenFree(job, entry, source, copy).then(() => null, asFalconError);
       // Only a damaged source is worth another attempt.
       if (failure === null) break;
       if (failure.code !== 'BACKUP_INVALID') throw failure;
@@ -194,12 +194,14 @@ async function copyWhenFree(
   { store, context, interrupt }: CatchUp,
   entry: IndexEntry,
   source: Store,
-  name: string,
+  { name, bytes }: StoreState['points'][number],
 ): Promise<void> {
+  // A copy that cannot fit would take the room of the replica's sparse images, again at each attempt.
+  const neededBytes = (bytes ?? 0) + bounds.ownRepositoryReserveBytes;
   for (const end = monotonicMs() + bounds.scheduledBackupWaitMs; ;) {
     const point = await source.open(name, context, interrupt);
     try {
-      return await copyPoint(point, store.place, context, interrupt);
+      return await copyPoint(point, store.place, context, interrupt, neededBytes);
     } catch (error) {
       if (!isBusy(error) || monotonicMs() >= end) throw error;
     } finally {
