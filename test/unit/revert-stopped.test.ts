@@ -1,6 +1,6 @@
 /** Reverts and standbys with the real operations, on the small images of clusters that never start. */
 import { randomBytes } from 'node:crypto';
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -100,14 +100,22 @@ void t.test('a revert and a standby take the disks of each point, and keep the o
   for (const node of ['h1', 'h2']) has(t, second, node, reverted);
 
   const undo = /before-revert-\w+/.exec(lines.join('\n'))![0];
+  mkdirSync(join(first, 'h2/disks'), { recursive: true });
+  writeFileSync(join(first, 'h2/disks/c.raw'), removed);
   await revert(undo, { noUndo: true });
+  t.ok(
+    readFileSync(join(first, 'h2/disks/c.raw.1')).equals(removed),
+    'also on a member that has never served',
+  );
   has(t, first, 'h1', later);
   t.match(lines.join('\n'), /cannot be undone/);
   t.same(
     (await listPoints(repository)).map(({ label }) => label),
     ['good', undo, null, null],
   );
-  await follow();
+  // A host that has lost its directory has not been promoted.
+  rmSync(join(second, 'h2'), { recursive: true });
+  await updateStandby(second, null, interrupt, output);
   for (const node of ['h1', 'h2']) has(t, second, node, later);
   t.ok(readFileSync(join(second, 'h1/disks/b.raw')).equals(good.b));
 });
