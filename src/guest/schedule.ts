@@ -77,6 +77,13 @@ export interface ScheduleOrder extends Ordered, DiskDifferences {
   readonly diskDamageAt?: number;
   /** Read it with `tenureOf`. */
   readonly tenure?: Tenure;
+  /** A revert has followed this view, and has stored no point of its disks. Read it with `owesBackup`. */
+  readonly revertedAfter?: View | undefined;
+}
+
+/** Whether the newest point may hold what a revert has discarded, and no backup was tried since. */
+export function owesBackup(order: ScheduleOrder | undefined, run: ArchiveRun | undefined): boolean {
+  return order?.revertedAfter !== undefined && (run?.view ?? 0) <= order.revertedAfter;
 }
 
 /** null: the cluster has no repository. */
@@ -207,6 +214,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     disksDiffer = false,
     diskGroups = [],
     tenure,
+    revertedAfter = 0,
   } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
   const {
     everyMs,
@@ -227,7 +235,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     Array.isArray(diskGroups) &&
     areCounts(diskGroups) &&
     areTimes([since, diskDamageAt]) &&
-    areCounts([view, count]) &&
+    areCounts([view, count, revertedAfter]) &&
     Array.isArray(former) &&
     former.every(isFormerRepository) &&
     (schedule === null || isSchedule)

@@ -25,7 +25,12 @@ import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { returningDisks, storeLayout, withLayout } from '../api/directory/disk-layout.js';
 import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import type { StandbyRecord } from '../api/directory/standby.js';
-import { storedDiskOrigin, storedRecord, storeInheritance } from '../api/directory/stored-record.js';
+import {
+  storedDiskOrigin,
+  storedRecord,
+  storeInheritance,
+  storeSchedule,
+} from '../api/directory/stored-record.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
@@ -85,11 +90,11 @@ export class DiskSession {
       throw new FalconError('CHANGE_REFUSED', 'a fleet manages it; run falcon vm remove first');
     const { running, orphan = false } = await this.host.fate();
     const { servedView = 0, count = 0, chosen = false } = readNote(directory) ?? {};
-    const { disks, shape } = storedRecord(directory);
+    const { disks, shape, backupRun } = storedRecord(directory);
     return {
       ...{ running: running || orphan, standby: standbyRecord(directory), servedView, count },
       layout: { disks, ...(shape && { shape }) },
-      pastView: Math.max(shape?.view ?? 0, chosen ? 0 : servedView),
+      pastView: Math.max(shape?.view ?? 0, backupRun?.view ?? 0, chosen ? 0 : servedView),
     };
   }
 
@@ -194,6 +199,11 @@ export class DiskSession {
   setStandby(record: StandbyRecord | null): void {
     assert(record === null || this.held !== null, 'only a stopped member becomes a standby');
     storeStandbyRecord(this.directory, record);
+  }
+
+  setSchedule(order: Parameters<typeof storeSchedule>[1]): void {
+    assert(this.held !== null, "only a stopped member's record is changed");
+    storeSchedule(this.directory, order);
   }
 
   /** Stores the repository and the schedule of a promoted site. */

@@ -91,7 +91,7 @@ const launched = z.object({ node: z.string().describe('A replica.'), pid: z.int(
 /** The methods of `DiskSession`. */
 const diskSteps = [
   ...['open', 'examine', 'read', 'requireRoom', 'resumeAtEnd', 'stop', 'hold'],
-  ...['begin', 'write', 'commit', 'setLayout', 'setStandby', 'inherit', 'choose', 'end'],
+  ...['begin', 'write', 'commit', 'setLayout', 'setStandby', 'setSchedule', 'inherit', 'choose', 'end'],
 ] as const;
 
 const rdmaProbeParams = z.discriminatedUnion('step', [

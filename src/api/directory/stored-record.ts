@@ -1,7 +1,7 @@
 /** The cluster record (src/guest/record.ts) as a replica has stored it. It can be read while the daemon is stopped. */
 import { join } from 'node:path';
 
-import { emptyRecord, isRecordEntry } from '../../guest/record.js';
+import { emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { diskOrigin } from '../../guest/schedule.js';
 import type { DiskOrigin, ScheduleOrder } from '../../guest/schedule.js';
@@ -25,6 +25,14 @@ export function storedDiskOrigin(nodeDirectory: string, node: string): DiskOrigi
 /** The backup targets that an operator's command has approved on this host. */
 export function acceptedTargetsFile(nodeDirectory: string): string {
   return join(nodeDirectory, 'backup-targets.json');
+}
+
+/** For a stopped replica, unless it has a later order. It approves no target. Errors: USAGE, CONFIG_UNREADABLE. */
+export function storeSchedule(nodeDirectory: string, schedule: ScheduleOrder): void {
+  const part = { ...emptyRecord, schedule };
+  if (!isRecordEntry(part)) throw new FalconError('USAGE', 'the schedule is not valid');
+  const record = mergeRecords(storedRecord(nodeDirectory), part);
+  replaceFile(recordFile(nodeDirectory), `${JSON.stringify(record)}\n`);
 }
 
 /** Gives a stopped replica the schedule of the site that it replaces. Errors: USAGE, CONFIG_UNREADABLE. */

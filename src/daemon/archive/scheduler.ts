@@ -16,7 +16,7 @@ import { parseTarget } from '../../api/archive/target.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import { dueAt, lastRunOf, later, nextOrder, stateOf, tenureOf } from '../../guest/schedule.js';
+import { dueAt, lastRunOf, later, nextOrder, owesBackup, stateOf, tenureOf } from '../../guest/schedule.js';
 import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
 import { isUnsettled } from '../../guest/tenure.js';
 import type { Tenure } from '../../guest/tenure.js';
@@ -102,7 +102,7 @@ export class ArchiveScheduler {
       state: stateOf(schedule, since, run, now),
       accepted: this.refusal?.why === null,
       runningSince: this.running && time(this.running.startedAt),
-      dueAt: time(dueAt(schedule, since, run, now)),
+      dueAt: time(this.dueAt(schedule, now)),
       succeededAt: run === null || run.succeededAt === 0 ? null : time(run.succeededAt),
       ...(run?.findings && { findings: run.findings }),
       last: run && { startedAt: time(run.startedAt), ok: run.ok, detail: run.detail },
@@ -140,6 +140,12 @@ export class ArchiveScheduler {
     return lastRunOf(schedule, later(this.ports.engine.vm.record.current.backupRun, this.outcome));
   }
 
+  private dueAt(schedule: Schedule, now: number): number {
+    const { schedule: order, backupRun } = this.ports.engine.vm.record.current;
+    if (owesBackup(order, later(backupRun, this.outcome))) return now;
+    return dueAt(schedule, order?.since ?? 0, this.lastRun(schedule), now);
+  }
+
   private poll(): void {
     const { engine } = this.ports;
     const { schedule, running } = this;
@@ -153,9 +159,7 @@ export class ArchiveScheduler {
     const isSettled =
       verdict?.outage === 'stopped' ||
       (verdict !== null && isRunning(verdict) && !engine.vm.admin.status.starting);
-    const since = engine.vm.record.current.schedule?.since ?? 0;
-    if (running === null && isSettled && now >= dueAt(schedule, since, this.lastRun(schedule), now))
-      this.run(schedule, false);
+    if (running === null && isSettled && now >= this.dueAt(schedule, now)) this.run(schedule, false);
   }
 
   private publish(): void {

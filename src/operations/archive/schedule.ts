@@ -231,7 +231,24 @@ export async function startScheduled(
 
 /** Ctrl-C ends only the wait. Errors: those of startScheduled, BACKUP_FAILED, INTERRUPTED. */
 export async function runScheduled(place: OpenCluster, full: boolean, output: Output): Promise<void> {
-  const { node, startedAt } = await startScheduled(place, full);
+  await awaitScheduled(place, await startScheduled(place, full), output);
+}
+
+/** As `runScheduled`, but a backup that is running will do. */
+export async function joinScheduled(place: OpenCluster, output: Output): Promise<void> {
+  const started = await startScheduled(place, false).catch(async (error: unknown) => {
+    const schedule = await readSchedule(place);
+    if (schedule?.runningSince == null) throw error;
+    return { node: schedule.node, startedAt: schedule.runningSince };
+  });
+  await awaitScheduled(place, started, output);
+}
+
+async function awaitScheduled(
+  place: OpenCluster,
+  { node, startedAt }: { readonly node: string; readonly startedAt: string },
+  output: Output,
+): Promise<void> {
   const interrupt = new Interrupt();
   const progress = new Progress(output, interrupt);
   try {

@@ -250,6 +250,7 @@ async function revertStopped(job: Job): Promise<number | null> {
   );
   // Another member could learn of the new set of disks, and boot it with its old data.
   if (changesSet) await bootOnlyFrom(place, held, newest);
+  await job.closing.owe(newest, held);
   const branch = newBranchId();
   const update = new PointUpdate(source, branch);
   await update.stage([newest, ...others], work);
