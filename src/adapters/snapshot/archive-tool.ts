@@ -1,10 +1,11 @@
 /** qemu-img and qemu-nbd as child processes of a backup. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { orNull } from '../../lib/optional-file.js';
 import { keepTail, says } from '../../lib/processes.js';
 import { sleep, waitUntil } from '../../lib/time.js';
 
@@ -73,11 +74,19 @@ export async function serveImage(
   format = 'qcow2',
 ): Promise<BackupTool> {
   const server = new BackupTool('qemu-nbd', [`--format=${format}`, ...options, '--socket', socket, image]);
-  const settled = (): boolean => existsSync(socket) || !server.running;
+  const settled = (): boolean => (existsSync(socket) && !isOnlyBound(socket)) || !server.running;
   if (!(await waitUntil(settled, { timeoutMs: bounds.backupServerMs, everyMs: bounds.pollMs }))) {
     server.kill();
     throw new FalconError('BACKUP_FAILED', 'qemu-nbd did not start in time');
   }
   if (!server.running) await server.finish();
   return server;
+}
+
+/** A socket's file exists before it listens. A trial connection would be the server's only client. */
+function isOnlyBound(socket: string): boolean {
+  const [flagsColumn, listening] = [3, '00010000'];
+  const rows = orNull(() => readFileSync('/proc/self/net/unix', 'utf8'))?.split('\n') ?? [];
+  const row = rows.find((one) => one.endsWith(` ${socket}`));
+  return row !== undefined && row.split(' ')[flagsColumn] !== listening;
 }
