@@ -1,4 +1,4 @@
-/** A run of test/sim/overlap as a test. It has a process of its own, since it replaces the timers. */
+/** A run of test/sim/overlap or test/sim/history as a test. It has a process of its own, since it replaces the clock. */
 import { join } from 'node:path';
 
 import type { Test } from 'tap';
@@ -10,9 +10,17 @@ import { runLong } from './live-cluster.js';
 const timeout = 1_200_000;
 
 export function testOverlaps(t: Test, name: string, options: readonly string[]): void {
+  testDriver(t, 'overlap', name, options);
+}
+
+export function testHistories(t: Test, name: string, options: readonly string[]): void {
+  testDriver(t, 'history', name, options);
+}
+
+function testDriver(t: Test, driver: string, name: string, options: readonly string[]): void {
   t.setTimeout(timeout);
   void t.test(name, { timeout }, async (t) => {
-    const main = join(repositoryRoot, 'dist/test/sim/overlap/main.js');
+    const main = join(repositoryRoot, `dist/test/sim/${driver}/main.js`);
     const { status, out, err } = await runLong(process.execPath, [main, '--json', ...options], {}, timeout);
     for (const line of out.trimEnd().split('\n')) {
       const { title, runs, failures, trace } = JSON.parse(line) as Report;

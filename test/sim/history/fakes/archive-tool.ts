@@ -1,0 +1,10 @@
+/** Replaces src/adapters/snapshot/archive-tool.ts: it looks for qemu-img once, and not before each point. */
+import { requireBackupTools as requireReal } from '../../../../src/adapters/snapshot/archive-tool.js';
+
+export * from '../../../../src/adapters/snapshot/archive-tool.js';
+
+requireReal();
+
+export function requireBackupTools(): void {
+  return undefined;
+}
