@@ -67,7 +67,7 @@ void t.test('a guest that counts its boots', options(), async (t) => {
   };
   t.match(await cluster.up(), { status: 0 });
   t.equal(await boots(1), 1);
-  t.match(await falcon(...revert), { status: 2, err: /no snapshots here/ });
+  t.match(await falcon(...revert), { status: 2, err: /no snapshots/ });
   t.match(await falcon('snapshot', directory, 'first'), {
     status: 0,
     out: /^first adds .* to \S+\/snapshots, which now holds/,
