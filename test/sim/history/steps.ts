@@ -216,9 +216,9 @@ export class SiteSteps {
     for (const host of this.real.hosts) host.isUp = !this.site.isLost && !this.site.away.has(host.name);
   }
 
-  private runPromotion(): Promise<void> {
+  private async runPromotion(): Promise<void> {
     const { directory } = this.real;
-    return withLock(directory, { needs: 'any' }, () => promote(directory, false, quiet));
+    await withLock(directory, { needs: 'any' }, () => promote(directory, false, quiet));
   }
 
   private follow(): void {
