@@ -5,7 +5,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 
 import t from 'tap';
 import type { Test } from 'tap';
@@ -128,6 +128,7 @@ void t.test('faults of a standby', options(), async (t) => {
   t.equal(await bootsOn(diskOf(second, (await withProtection(second)).node), 4), 4, 'the newest point boots');
   t.match(await falcon('down', directory, '--force'), { status: 0 });
   t.match(await falcon('standby', directory), { status: 8 });
+  t.match(await falcon('points', 'remove', repository, basename(four)), { status: 0 });
   t.match(await falcon('standby', directory, ...from), {
     status: 2,
     err: /are overwritten[^]*--yes is missing/,
@@ -234,12 +235,12 @@ void t.test('PostgreSQL survives the loss of its site', options(), async (t) => 
   const lostAt = Date.now();
   await stopWriter();
 
+  const pointAt = Date.parse((await pointsOf(join(folder, 'points'))).at(-1)!.at);
   const promotedAt = Date.now();
   const promoted = await second.up('--promote');
   t.match(promoted, { status: 0, out: /^promoted at/m });
   const kept = Number(await query(second, countRows));
   const toService = secondsSince(promotedAt);
-  const pointAt = Date.parse((await pointsOf(join(folder, 'points'))).at(-1)!.at);
   // A point is named after its snapshot, which takes a moment.
   t.ok(
     kept >= times.filter((at) => at < pointAt - 10_000).length && kept > 10,
