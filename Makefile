@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-native bench-services bench-transfer bench-writers bench-backup bench-backup-link bench-bulk bench-size bench-stalls bench-idle clean
+.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-native bench-services bench-transfer bench-writers bench-backup bench-backup-link bench-bulk bench-size bench-stalls bench-scrub bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -186,6 +186,10 @@ bench-size: ## the pause of a checkpoint under KVM, by memory and vCPUs, with io
 bench-stalls: ## the longest wait of a client in a trial, and in a failover beside a spare backup: CASES= RUNS= AGAINST=
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages
 	@node dist/bench/stalls.js
+
+bench-scrub: ## a client's p99 while the disks are scrubbed in the background: RUNS=
+	@$(PREPARE) $(FOR_BENCH) bench/services/packages
+	@node dist/bench/scrub.js
 
 bench-idle: ## CPU and memory of the daemons of idle or lightly used VMs: VMS= RATE= BACKUPS= WITNESS= DURATION= AGAINST=
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { writeConfig } from '../../src/api/directory/cluster.js';
 import type { EventRecord } from '../../src/api/admin/events.js';
-import type { DiskCheckResult } from '../../src/api/admin/status.js';
+import type { DiskCheckResult } from '../../src/api/admin/scrub-status.js';
 import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
 import { administrationActions } from './administration.js';

@@ -54,6 +54,15 @@ groups:
           summary: 'The disks of the replicas of {{ $labels.vm }} differ.'
           remedy: falcon verify /var/lib/falcon/{{ $labels.vm }} --disks
 
+      - alert: FalconScrubFailing
+        expr: max by (vm) (falcon_scrub_failing) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The scrub of the disks of {{ $labels.vm }} is overdue, or has found damage on every server.'
+          remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
+
       - alert: FalconMemberFaulty
         expr: max by (vm, member) (falcon_member_standing{standing=~"faulty|incompatible"}) == 1
         for: 5m

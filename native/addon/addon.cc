@@ -10,6 +10,7 @@
 #include "addon/allocator.h"
 #include "addon/convert.h"
 #include "addon/descriptors.h"
+#include "addon/extent_reader.h"
 #include "addon/host_watcher.h"
 #include "addon/rdma_probe.h"
 #include "addon/replica.h"
@@ -102,6 +103,7 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   for (uint32_t i = 0; i < kProgressFields.size(); ++i) fields.Set(i, kProgressFields[i]);
   exports.Set("progressFields", fields);
   exports.Set("progressMembers", static_cast<double>(kMaxMembers));
+  exports.Set("digestExtent", Napi::Function::New(env, ReadExtent, "digestExtent"));
   exports.Set("lockFile", Napi::Function::New(env, LockFile, "lockFile"));
   exports.Set("makeRealtime", Napi::Function::New(env, Realtime, "makeRealtime"));
   exports.Set("shareRealtimeBudget", Napi::Function::New(env, ShareBudget, "shareRealtimeBudget"));

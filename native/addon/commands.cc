@@ -184,7 +184,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
          p.sessions().Collected(id, file); }; }},
     {"transferRound", [](In f) {
        return CallLane(&Lane::Round, f, f.Number<uint32_t>("round"), f.Number<RoundPages>("pages"),
-                       f.Flag("final"), f.Number("from")); }},
+                       f.Flag("final")); }},
     {"transferSync", OfSession<&Lane::Sync>},
     {"transferCapture", [](In f) {
        return CallLane(&Lane::Capture, f, SessionCheckpoint::Order{

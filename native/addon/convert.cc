@@ -44,7 +44,6 @@ constexpr const char* kEventNames[] = {"promised",
                                        "transfer-opened",
                                        "transfer-round",
                                        "transfer-captured",
-                                       "transfer-differing",
                                        "transfer-held",
                                        "transfer-sent",
                                        "transfer-progress",
@@ -365,7 +364,6 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kTransferRound:
       o.Set("pending", static_cast<double>(event.pending_pages));
       [[fallthrough]];
-    case PlaneEvent::Kind::kTransferDiffering:
     case PlaneEvent::Kind::kTransferProgress:
     case PlaneEvent::Kind::kEpochAnchor:
     case PlaneEvent::Kind::kTransferHeld:

@@ -132,18 +132,17 @@ struct PlaneEvent {
     kOutputWaits,   // leader: a backup will not match it (output_commit.h)
     kOverdue,       // ends the deciding thread's sleep (DataPlane::SetIdle); at = since when
     // State transfer; op = session.
-    kTransferOpened,     // bytes = length of the first grant (u16), inbox grant, memory grant;
-                         // numbers[0] = 1: the guest stays what it is until kTransferArrived
-    kTransferRound,      // numbers = figures
-    kTransferCaptured,   // source: numbers = the guest's pause, the last output that it covers, its
-                         // bytes
-    kTransferDiffering,  // source: numbers = as DiskSource::differing; before kTransferRound
-    kTransferHeld,       // numbers[0] = op of the vm-sync that delivery stands behind
-    kTransferSent,       // all has left
-    kTransferProgress,   // source: numbers = pages of disks that were passed, of all
-    kTransferArrived,    // numbers = op, boot op, 1 if the disks are applied atomically
-    kTransferApplied,    // all pages are in place
-    kTransferOutrun,     // the guest that was kept has missed too much: it is none any more
+    kTransferOpened,    // bytes = length of the first grant (u16), inbox grant, memory grant;
+                        // numbers[0] = 1: the guest stays what it is until kTransferArrived
+    kTransferRound,     // numbers = figures
+    kTransferCaptured,  // source: numbers = the guest's pause, the last output that it covers, its
+                        // bytes
+    kTransferHeld,      // numbers[0] = op of the vm-sync that delivery stands behind
+    kTransferSent,      // all has left
+    kTransferProgress,  // source: numbers = pages of disks that were passed, of all
+    kTransferArrived,   // numbers = op, boot op, 1 if the disks are applied atomically
+    kTransferApplied,   // all pages are in place
+    kTransferOutrun,    // the guest that was kept has missed too much: it is none any more
     kTransferInstalled,
     kTransferFailed,  // bytes = "CODE detail"
     kTransferTaken,

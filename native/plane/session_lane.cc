@@ -126,13 +126,12 @@ void SessionLane::MissedChanges(const Status& why) {
   if (source_ != nullptr || verify_ != nullptr) Failed(transfer_->options().session, why);
 }
 
-void SessionLane::Round(SessionId session, uint32_t round, RoundPages pages, bool final,
-                        size_t from) {
-  if (backlog_->Defers([=, this] { Round(session, round, pages, final, from); })) return;
+void SessionLane::Round(SessionId session, uint32_t round, RoundPages pages, bool final) {
+  if (backlog_->Defers([=, this] { Round(session, round, pages, final); })) return;
   if (!InSession(session) || source_ == nullptr) return;
   TakePending();
   pending_ = PageSet(final ? 0 : source_->options().pages());
-  source_->Round(round, pages, final, bases_, from);
+  source_->Round(round, pages, final, bases_);
 }
 
 // Empties `pending_`, and returns how many pages it had.
@@ -405,9 +404,6 @@ int SessionLane::Poll(Nanoseconds now) {
       }
       case TransferNews::Kind::kCopied:
         if (checkpoint_ != nullptr) checkpoint_->Copied(now);
-        break;
-      case TransferNews::Kind::kDiffering:
-        Emit(PlaneEvent::Kind::kTransferDiffering, session).numbers = news.numbers;
         break;
       case TransferNews::Kind::kSent:
         Emit(PlaneEvent::Kind::kTransferSent, session);

@@ -68,7 +68,7 @@ class SessionLane {
   // It has written unknown ones: a session that relies on the dirty log fails.
   void MissedChanges(const Status& why);
   void Failed(SessionId session, const Status& why);
-  void Round(SessionId session, uint32_t round, RoundPages pages, bool final, size_t from = 0);
+  void Round(SessionId session, uint32_t round, RoundPages pages, bool final);
   void Sync(SessionId session);
   // After kTransferHeld: takes the checkpoint, and begins the last round. Answered by
   // kTransferCaptured.

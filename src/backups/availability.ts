@@ -24,6 +24,5 @@ export function availabilityOf(backup: PeerFacts, facts: SessionFacts): Availabi
   const ahead = own ?? facts.resyncs.find(({ lane }) => !backup.anyLane && lane === 0);
   const isLong = (ahead?.full === true && facts.hasDisks) || ahead?.reason === 'fill';
   if (isLong && ahead.phase !== 'confirming') return 'resyncing';
-  const isBeingChecked = own?.reason === 'checked' || facts.verifying;
-  return backup.reserved || backup.hasFault === true || isBeingChecked ? 'reserved' : 'available';
+  return backup.reserved || backup.hasFault === true || facts.verifying ? 'reserved' : 'available';
 }

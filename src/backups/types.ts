@@ -24,7 +24,7 @@ export type Cause =
   | 'spare'
   /** The target switches between active and passive. */
   | 'mode'
-  /** An operator has the target's disks compared with the source's. If they match, the target is resynced. */
+  /** A scrub has found extents of the target's disks damaged, so those are compared too. */
   | 'checked'
   /** An operator repairs the target: all of its memory and disks are compared, not only the known changes. */
   | 'mended';

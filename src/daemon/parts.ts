@@ -1,12 +1,14 @@
 /** What a daemon is made of: the engine, and the ports of a real replica around it. */
 import { randomBytes, randomInt } from 'node:crypto';
 import { existsSync } from 'node:fs';
+import { setTimeout } from 'node:timers/promises';
 
 import type { Logger } from 'pino';
 
 import { noRefusals } from '../adapters/control/bootstrap.js';
 import type { Bootstrap } from '../adapters/control/bootstrap.js';
 import { DiskNoteFile } from '../adapters/disks/disk-files.js';
+import { scrubFiles } from '../adapters/disks/scrub-files.js';
 import { NativePlane } from '../adapters/addon/native-plane.js';
 import { loadNative } from '../adapters/addon/native.js';
 import { HostVolumes } from '../adapters/disks/volume-probe.js';
@@ -57,6 +59,8 @@ import { Journal } from './observe/journal.js';
 import { peerPaths } from './peer-paths.js';
 import { Placement } from './placement.js';
 import { Recorder } from './observe/recorder.js';
+import { Scrub } from './scrub/scrub.js';
+import { scrubStatus } from './scrub/status.js';
 import { sessionFiles } from './setup/session-files.js';
 import { ShapeFollower } from './state/shape-follower.js';
 import { namedVerdict } from './observe/status.js';
@@ -90,6 +94,9 @@ export class Parts {
   readonly scheduler: ArchiveScheduler;
   readonly usage: UsageSampler;
   readonly snapshots: SnapshotExchange;
+  /** null: this member has no disks. */
+  readonly scrub: Scrub | null;
+  readonly scrubJob = new SideJob('scrub', (text) => this.warn(text));
   readonly tally = new Tally();
   readonly departure: DepartureDriver;
   /** null until the peers are joined. */
@@ -180,6 +187,7 @@ export class Parts {
     this.snapshots = this.makeSnapshotExchange();
     this.placement = this.makePlacement();
     this.scheduler = this.makeScheduler();
+    this.scrub = node.vm && hasDisks ? this.makeScrub() : null;
   }
 
   readonly relay = new VerdictRelay({
@@ -210,6 +218,7 @@ export class Parts {
     pathsTo: (peer) => this.bootstrap?.routes.statusOf(peer, this.engine.vm.roster.receivesFrom(peer)) ?? [],
     schedule: this.scheduler.status,
     usage: this.usage.current,
+    scrub: () => this.scrub && scrubStatus(this.scrub),
   });
 
   private engineOptions(): EngineOptions {
@@ -305,6 +314,7 @@ export class Parts {
         reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),
       onVerdictMessage: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),
       onPlacementMessage: (from, bytes) => reporting.run(() => this.placement?.onMail(from, bytes)),
+      onScrubMessage: (from, bytes) => this.scrubJob.run(() => this.scrub?.onMail(from, bytes)),
       log: this.logNamed,
     };
   }
@@ -354,6 +364,21 @@ export class Parts {
       // Replicas on one machine share one copy.
       peers: () =>
         node.ssh === null ? [] : peerPaths(this.members, this.engine).filter(({ isReached }) => isReached),
+    });
+  }
+
+  private makeScrub(): Scrub {
+    const { engine, plane, members, speaks, now, warn } = this;
+    return new Scrub({
+      ...{ self: members.self.index, engine, plane, speaks, now, warn, date: () => Date.now() },
+      files: scrubFiles(this.stored.paths.directory, this.native.digestExtent),
+      disks: () => this.vm.guest?.disks ?? [],
+      nameOf: (node) => members.names[node] ?? String(node),
+      sleep: (ms) => setTimeout(ms, undefined, { ref: false }),
+      report: ({ isDamage, ...texts }) => {
+        const event = this.recorder.record({ source: 'replica', event: 'scrub', failed: isDamage, ...texts });
+        if (isDamage) this.notifier.notify(event);
+      },
     });
   }
 

@@ -63,5 +63,9 @@ export function startPeriodicJobs(parts: Parts, beacon: Beacon): SideJob[] {
     },
     'storage heartbeat': (job) => job.defer(giveSigns(node, heartbeatFailed)),
   };
-  return Object.entries(jobs).map(([name, begin]) => new SideJob(name, warn).start(begin));
+  const scrubJob = parts.scrubJob.start((job) => {
+    job.defer(() => parts.scrub?.stop());
+    return parts.scrub?.run();
+  });
+  return [...Object.entries(jobs).map(([name, begin]) => new SideJob(name, warn).start(begin)), scrubJob];
 }

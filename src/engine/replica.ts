@@ -46,6 +46,7 @@ const routineTags: readonly unknown[] = [
   mailTags.placement,
   mailTags.anchor,
   mailTags.verdict,
+  mailTags.scrub,
 ];
 
 export class ReplicaEngine {
@@ -454,6 +455,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.membership) return this.membership.onMessage(from, bytes);
     if (bytes[0] === mailTags.placement) return this.ports.onPlacementMessage?.(from, bytes);
     if (bytes[0] === mailTags.verdict) return this.ports.onVerdictMessage?.(from, bytes);
+    if (bytes[0] === mailTags.scrub) return this.ports.onScrubMessage?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed control message', { from });
     if (!saysTheSame(report, this.peers.reports.get(from))) this.hasNews = true;

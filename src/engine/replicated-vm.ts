@@ -194,8 +194,19 @@ export class ReplicatedVm {
   /**
    * Resyncs `peer` from the local guest, and waits for the session to end; null: leadership was lost first.
    */
-  sync(peer: NodeId, cause: Cause = 'operator', from = 0): Promise<TransferRecord | null> {
-    return this.parts.transfer.request(peer, cause, cause === 'mended' ? this.repairSlices(peer) : from);
+  sync(peer: NodeId, cause: Cause = 'operator'): Promise<TransferRecord | null> {
+    return this.parts.transfer.request(
+      peer,
+      cause,
+      cause === 'mended' ? { slices: this.repairSlices(peer) } : {},
+    );
+  }
+
+  /** As `sync`. It also overwrites these extents of the peer's disks, where they differ from the local ones. */
+  repairExtents(peer: NodeId, extents: readonly number[]): Promise<TransferRecord | null> {
+    const runs = extents.toSorted((a, b) => a - b).map((first) => [first, 1] as const);
+    this.ports.pace.wake(this.ports.now());
+    return this.parts.transfer.request(peer, 'checked', { extents: runs });
   }
 
   /**
@@ -281,6 +292,11 @@ export class ReplicatedVm {
   afterInput(): Promise<boolean> {
     this.ports.pace.wake(this.ports.now());
     return this.parts.barrier.request();
+  }
+
+  /** Whether the peer may lack what the local guest had at the last `afterInput`. */
+  lacksInput(peer: NodeId): boolean {
+    return this.parts.barrier.lackInput.includes(peer);
   }
 
   reportSoon(): void {

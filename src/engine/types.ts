@@ -214,6 +214,8 @@ export interface EnginePorts {
   readonly onPlacementMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Receives control messages that request or carry the protection verdict. Absent: they are ignored. */
   readonly onVerdictMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
+  /** Receives the control messages of the scrub. Absent: they are ignored. */
+  readonly onScrubMessage?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Called when the replica must stop. `why` begins with an error code. */
   readonly fail: (why: string) => void;
   readonly log: (

@@ -2,6 +2,7 @@
 import type { BackupMode } from '../backups/mode.js';
 import type { MemberChange } from '../consensus/membership.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { DiskGenerations } from '../guest/generations.js';
 import type { DesiredState, HaltCause } from '../guest/verdict.js';
 import type { DiskNote } from '../ports/disk-notes.js';
 import type { View } from '../wire/viewstamp.js';
@@ -42,6 +43,8 @@ export class VmAdmin {
   readonly hotPlug: Pick<HotPlug, 'failure'>;
   readonly power: Pick<Power, 'cuts' | 'depart' | 'shutDownAlone' | 'hasUnrecordedPress'>;
   readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
+  /** null: this member has no disks. */
+  readonly generations: Pick<DiskGenerations, 'lineage' | 'sizes' | 'stampOf'> | null;
   readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
   private readonly parts: VmParts;
   private readonly ports: Pick<VmPorts, 'plane' | 'consensus'>;
@@ -55,6 +58,7 @@ export class VmAdmin {
     this.hotPlug = parts.hotPlug;
     this.power = parts.power;
     this.marks = parts.marks;
+    this.generations = parts.queue.generations;
     this.outputs = parts.outputs;
   }
 

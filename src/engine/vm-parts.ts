@@ -50,7 +50,7 @@ import { StreamDisks } from './vm/stream-disks.js';
 import { Voters } from './vm/voters.js';
 
 type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'markLogFsynced' | 'unforcedMark';
-type Routing = 'reader' | 'reconnect' | 'sendUrgent' | 'onPlacementMessage' | 'onVerdictMessage';
+type Routing = 'reader' | 'reconnect' | 'sendUrgent' | `on${'Placement' | 'Verdict' | 'Scrub'}Message`;
 
 export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly peers: Peers;

@@ -44,6 +44,10 @@ export class ExtentStamps {
     }
   }
 
+  at(extent: number): number {
+    return Math.max(this.cells[this.cellOf(extent)]!, this.exact.get(extent) ?? 0);
+  }
+
   /** Replaces each stamp newer than `oldest` by `change(stamp)`. `change` must preserve the stamps' order. */
   update(oldest: number, change: (stamp: number) => number): void {
     const { cells, exact } = this;

@@ -119,6 +119,11 @@ export class DiskGenerations {
     this.branches = lineage;
   }
 
+  /** The generation in which the extent last changed, or a later one. */
+  stampOf(extent: number): number {
+    return this.stamps.at(extent);
+  }
+
   /** The extents that may have changed after `generation`, in ascending order. */
   changedSince(generation: number): ExtentRun[] {
     assert(generation > 0, 'changes are counted from a generation');

@@ -14,7 +14,7 @@ export type Effect = 'read' | 'free' | 'change';
 export const adminEffects: Readonly<Record<AdminMethod, Effect>> = {
   ...each('read', ['status', 'verdict', 'divergence', 'survivor', 'config', 'secret', 'latencies', 'events']),
   ...each('read', ['check-medium', 'probe-device', 'fleet', 'fleet-events']),
-  ...each('read', ['verify', 'audit', 'check-disks', 'disks-equal', 'dump', 'agent']),
+  ...each('read', ['verify', 'audit', 'scrub', 'check-disks', 'disks-equal', 'dump', 'agent']),
   ...each('read', ['backup-now', 'disk-mark', 'disk-history', 'fs-freeze', 'fs-thaw']),
   ...each('free', ['transfer-leader', 'sync', 'reserve', 'keep-disks', 'depart', 'report', 'fleet-order']),
   ...each('change', ['shutdown', 'power', 'restart-vm', 'boot', 'discard', 'allow-migration']),

@@ -101,6 +101,7 @@ class Removal {
         .flatMap(({ path, beside }) => [
           path,
           beside,
+          `${beside}.digests`,
           `${beside}.journal`,
           `${beside}.intents`,
           `${beside}.redo`,

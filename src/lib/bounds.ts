@@ -682,6 +682,32 @@ export const defaultBounds = {
    * transferProgressWaitMs.
    */
   adminVerifyMs: 120_000,
+  /** A scrub begins this long after the last complete one began, and the first one this long after a server's first start. */
+  scrubEveryMs: 28 * 24 * 3_600_000,
+  scrubFirstAfterMs: 3_600_000,
+  /** In the background a server reads at this rate, or as fast as it must to finish in `scrubLongestMs`. */
+  scrubMiBPerSecond: 4,
+  scrubLongestMs: 7 * 24 * 3_600_000,
+  /** A scrub that has not completed this long after it was due is overdue. */
+  scrubOverdueMs: 10 * 24 * 3_600_000,
+  /** Their digests and records fit a small control message. */
+  scrubBatchExtents: 128,
+  /** Extents whose digests do not agree are examined together: once there are so many, or after this time. */
+  scrubSuspectsMax: 64,
+  scrubExamineEveryMs: 600_000,
+  /** A page that differs in so many reads is damaged, even if the guest has written beside it during each. */
+  scrubReadsMax: 30,
+  scrubRereadMs: 200,
+  /** After so many failed repairs, the disks are recorded as different. */
+  scrubRepairTries: 5,
+  scrubRepairRetryMs: 30_000,
+  scrubPlacesListed: 8,
+  /** How often a scrub that waits looks again, how often if an operator waits too, and how often a question is repeated. */
+  scrubLookMs: 5000,
+  scrubPollMs: 50,
+  scrubRepeatMs: 1000,
+  /** An operator's scrub that makes no progress for this long continues in the background. */
+  scrubAwaitedMs: 60_000,
   /** Disks may be large. A session that makes no progress is aborted much earlier. */
   adminDisksMs: 24 * 3_600_000,
 

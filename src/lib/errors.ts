@@ -236,6 +236,7 @@ export const errorTable = {
   SYNC_MEMORY: { severity: 'error', exit: x.failure, text: 'the resync has no usable memory or files' },
   SYNC_PEER: { severity: 'error', exit: x.failure, text: 'the peer sent invalid resync data' },
   DISKS_DIFFER: { severity: 'error', exit: x.storage, text: 'the replicas of a disk differ' },
+  DISKS_DAMAGED: { severity: 'error', exit: x.storage, text: 'a disk is damaged on every server' },
   VERIFY_REFUSED: { severity: 'error', exit: x.refused, text: 'comparing the guests was refused' },
   VERIFY_ABANDONED: { severity: 'warning', exit: x.failure, text: 'comparing the guests was aborted' },
   // the outputs

@@ -1,4 +1,5 @@
 /** Every metric, and how it is read from a sample. What a replica does not know is absent, never zero. */
+import { hasScrubProblem } from '../api/admin/scrub-status.js';
 import { healthStateOf, healthStates } from '../api/admin/health.js';
 import { isServing } from '../api/admin/status.js';
 import { hasWarning, scheduleStates } from '../guest/schedule.js';
@@ -56,6 +57,12 @@ const protection: readonly Metric[] = [
     'falcon_disks_differ',
     "1 from a check that finds the members' disks different until their repair. Primary only.",
     ({ status }) => status.protection && Number(status.protection.disksDiffer !== undefined),
+  ),
+  gauge(
+    'falcon_scrub_failing',
+    '1 while the scrub of the disks is overdue, or has found damage on every server. Primary only.',
+    ({ status }) =>
+      status.protection && Number(status.protection.serving && hasScrubProblem(status.disks?.scrub)),
   ),
   gauge('falcon_member_standing', '1 for the standing of each member. Primary only.', ({ status }) =>
     status.protection?.members.flatMap(({ node, standing }) =>

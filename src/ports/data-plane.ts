@@ -120,8 +120,8 @@ export interface DataPlane extends StreamCommands {
   transferCollecting(): void;
   /** The file lists the pages that have changed since it was last written. */
   transferCollected(session: SessionId, file: string): void;
-  /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. `from`: of `disks`, where the last such round has ended. */
-  transferRound(session: SessionId, round: number, pages: RoundPages, final: boolean, from?: number): void;
+  /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. */
+  transferRound(session: SessionId, round: number, pages: RoundPages, final: boolean): void;
   /** Source: proposes vm-sync; delivery stops behind it. Answered by `transfer-held`. */
   transferSync(session: SessionId): void;
   /**
@@ -191,11 +191,8 @@ export interface RoundFigures {
   readonly moveNs: number;
 }
 
-/**
- * All pages that are not empty; those changed since the common point; those collected since the last round. `disks`: all that either
- * side's disks have is compared, and nothing is moved.
- */
-export type RoundPages = 'resident' | 'since-base' | 'pending' | 'disks';
+/** All pages that are not empty; those changed since the common point; those collected since the last round. */
+export type RoundPages = 'resident' | 'since-base' | 'pending';
 
 export interface TransferOpen {
   readonly session: SessionId;
@@ -303,15 +300,6 @@ export type PlaneEvent =
       readonly session: SessionId;
       readonly figures: RoundFigures;
       readonly pending?: number;
-    }
-  /** Before the rounds behind one over `disks`: pages that differed, and were not written since. The first, each behind 2^45 times its disk's number. */
-  | {
-      readonly type: 'transfer-differing';
-      readonly session: SessionId;
-      readonly pages: number;
-      /** Where the next round over `disks` is to begin; 0: all has been compared. */
-      readonly next: number;
-      readonly first: readonly number[];
     }
   | { readonly type: 'transfer-held'; readonly session: SessionId; readonly op: Op }
   | { readonly type: 'transfer-sent'; readonly session: SessionId }

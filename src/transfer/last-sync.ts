@@ -46,7 +46,7 @@ export class LastSyncSource extends SourceSession<'copying', LastSyncStep> {
     this.generation = generation;
     this.emit({ type: 'attach', inbox, ram });
     this.emit({ type: 'limit-disks', generation });
-    this.emit({ type: 'round', round: 1, pages: 'resident', final: true, from: 0 });
+    this.emit({ type: 'round', round: 1, pages: 'resident', final: true });
   }
 
   protected override onMessage(message: SessionMessage): void {

@@ -12,6 +12,7 @@ import type { SessionQueue } from '../backups/session-queue.js';
 import type { Cause, TransferReason } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
+import type { ExtentRun } from '../wire/disk-history.js';
 import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
@@ -20,7 +21,7 @@ import { sum } from './repair-slices.js';
 import type { RepairSlices } from './repair-slices.js';
 import { whyNoLongerSource, SourceSession } from './session.js';
 import type { SourceHost } from './session.js';
-import type { Answer, DiskDamage, RoundProgress, ResyncSourceStep, TransferRecord } from './types.js';
+import type { Answer, RoundProgress, ResyncSourceStep, TransferRecord } from './types.js';
 
 type Phase = 'copying' | 'settling' | 'syncing' | 'confirming';
 
@@ -28,9 +29,9 @@ const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
 
 const tooSlow = 'it does not keep up with what the guest writes';
 
-/** The reasons for which a session that compares disks is aborted. */
-export const whyDisksDiffer = 'its disks differ where the guest has not written';
-export const whyChangesUnknown = 'it is not known what has changed since its last resync';
+const changesUnknown = 'it is not known what has changed since its last resync';
+const notChosen =
+  'its disks differ where the guest has not written, and no operator has chosen the correct ones';
 
 const noFigures: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
@@ -42,13 +43,8 @@ export const noProgress: RoundProgress = { passed: 0, all: 0 };
 export interface ResyncHost extends SourceHost {
   readonly queue: SessionQueue;
   readonly resyncs: readonly ResyncSource[];
-  /**
-   * The members whose disks were found to differ from this host's. Until an operator has chosen the correct
-   * disks, their resyncs send only the guest's changes, so that neither version is overwritten.
-   */
-  readonly differing: Set<NodeId>;
-  /** For each member, the disk and page at which the requested comparison of its disks starts. */
-  readonly compareFrom: ReadonlyMap<NodeId, number>;
+  /** For each member, the extents that its next resync of the cause `checked` repairs. */
+  readonly damaged: ReadonlyMap<NodeId, readonly ExtentRun[]>;
   readonly slices: RepairSlices;
   isOutpaced(peer: NodeId, now: Milliseconds): boolean;
   lagOf(resync: ResyncSource): Milliseconds;
@@ -119,8 +115,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   lagMs: Milliseconds = 0;
   private disks = noProgress;
   private memory = noProgress;
-  /** What the comparison of the disks has found, if the cause is `checked`. */
-  private damage: DiskDamage = { pages: 0, first: [], next: 0 };
   /** The number of pages in the current round, and the number that were dirtied since it began. */
   roundPages = 0;
   pendingPages = 0;
@@ -177,7 +171,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (cause === 'mended') this.slice = this.host.slices.next(this.peer);
     const brief = isBrief(this.reason) || cause === 'checked' || this.slice > 0;
     const holdsInput = brief && this.target?.mustStage === true;
-    const urgent = this.target?.spare === false && cause !== 'checked';
+    const urgent = this.target?.spare === false;
     this.emit({ type: 'open', lane, holdsInput, urgent, key: this.key });
   }
 
@@ -243,11 +237,10 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   protected onAccept(message: MessageOf<'accept'>): void {
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
-    if (this.reason === 'checked' && !knowsChanges) return this.end(whyChangesUnknown);
-    const { differing, facts } = this.host;
-    const differs = differing.has(this.peer) || facts.differing?.includes(this.peer) === true;
-    if (differs && !knowsChanges && this.reason !== 'mended')
-      return this.end(`${whyDisksDiffer}, and no operator has chosen the correct ones`);
+    // Without a common state the whole disks would be overwritten, and the target's may be the right ones elsewhere.
+    if (this.reason === 'checked' && !knowsChanges) return this.end(changesUnknown);
+    const differs = this.host.facts.differing?.includes(this.peer) === true;
+    if (differs && !knowsChanges && this.reason !== 'mended') return this.end(notChosen);
     this.phase = 'copying';
     this.based = based;
     this.generation = generation;
@@ -256,6 +249,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (message.epoch !== undefined) this.emit({ type: 'rebase', epoch: message.epoch });
     if (!based && generation !== null && generation > 0) this.emit({ type: 'limit-disks', generation });
     if (knowsChanges && this.slice > 0) this.emit({ type: 'add-slice', slice: this.slice });
+    if (this.reason === 'checked')
+      this.emit({ type: 'add-extents', extents: this.host.damaged.get(this.peer) ?? [] });
     // Collect the dirty log now, so that every later change is tracked. Without a common checkpoint, the
     // first round examines all pages.
     this.emit({ type: 'collect' });
@@ -270,9 +265,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       case 'round-done':
         this.pendingPages = Math.max(this.pendingPages, answer.pending ?? 0);
         return this.onRoundDone(answer.figures);
-      case 'differing':
-        this.damage = answer.damage;
-        return;
       case 'progress':
         this.disks = answer;
         this.memory = answer.memory ?? noProgress;
@@ -335,7 +327,6 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (this.phase !== 'copying') return;
     this.stepAt = this.host.now;
     this.allowScan();
-    if (this.reason === 'checked' && this.rounds > 0 && this.advanceDiskCheck()) return;
     // The target adds its own changes to the first round, so that is never the final one.
     if (this.rounds === 0) return this.round(this.based ? 'since-base' : 'resident');
     const next = dispensable ? nextSpareRound : spare ? nextInitialSpareRound : nextRound;
@@ -349,29 +340,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.propose();
   }
 
-  /**
-   * Drives the extra rounds of a resync that checks the disks for damage (cause `checked`). The first round
-   * has sent the known changes, so any disk page that still differs is damaged, unless the guest has written
-   * it meanwhile. Such writes are certain to show in the second collection of dirty pages after the
-   * comparison.
-   *
-   * Returns true if it has started a round or aborted the session, and false if the disks are intact.
-   */
-  private advanceDiskCheck(): boolean {
-    const next = ([null, 'disks', 'pending', 'pending'] as const)[this.rounds];
-    if (next != null) this.round(next);
-    else if (this.damage.pages === 0) return false;
-    else {
-      this.host.differing.add(this.peer);
-      this.end(whyDisksDiffer);
-    }
-    return true;
-  }
-
   private countRound(pages: RoundPages): void {
     this.rounds++;
     this.disks = this.memory = noProgress;
-    if (pages === 'disks') return;
     this.roundPages = this.pendingPages;
     this.begunPages += pages === 'since-base' ? this.host.setting.changedSince(this.peer) : this.roundPages;
     this.pendingPages = 0;
@@ -379,8 +350,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
 
   private round(pages: RoundPages): void {
     this.countRound(pages);
-    const from = pages === 'disks' ? (this.host.compareFrom.get(this.peer) ?? 0) : 0;
-    this.emit({ type: 'round', round: this.rounds, pages, final: false, from });
+    this.emit({ type: 'round', round: this.rounds, pages, final: false });
   }
 
   private onHeld(op: Op): void {
@@ -468,7 +438,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   private succeed(own: TransferRecord): TransferRecord {
-    const { queue, slices, resyncs, differing, now } = this.host;
+    const { queue, slices, resyncs, now } = this.host;
     const record = this.slice === 0 ? own : slices.finished(own, this.slice);
     const pageMs = (this.heldAt - this.startedAt) / Math.max(1, this.figures.pages);
     queue.succeeded(this, now);
@@ -479,14 +449,13 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       other.demote();
     }
     if (record.continues === true) queue.request(this.peer, 'mended');
-    else if (this.cause === 'mended') differing.delete(this.peer);
     return record;
   }
 
   private recordOf(why: string | null): TransferRecord {
-    const { cause, reason, based, rounds, stateBytes, damage, covered, figures, finalFigures } = this;
+    const { cause, reason, based, rounds, stateBytes, covered, figures, finalFigures } = this;
     const last = { finalPages: finalFigures.pages, finalSent: finalFigures.sent };
     const outcome = this.outcome(why);
-    return { ...figures, ...outcome, ...last, cause, reason, based, rounds, stateBytes, damage, covered };
+    return { ...figures, ...outcome, ...last, cause, reason, based, rounds, stateBytes, covered };
   }
 }

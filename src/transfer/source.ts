@@ -7,6 +7,7 @@ import { freeLanes, isBlocked, isBrief, isUrgent, reasonOf, SessionQueue } from 
 import type { FirstLaneRequest, Slot } from '../backups/session-queue.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
+import type { ExtentRun } from '../wire/disk-history.js';
 import { firstVerification, sessionId, sessionsPerView } from '../wire/transfer-messages.js';
 import { LastSyncSource } from './last-sync.js';
 import { RepairSlices } from './repair-slices.js';
@@ -33,8 +34,7 @@ export class TransferSource implements ResyncHost {
   readonly options: TransferOptions;
   readonly setting: SourceSetting;
   readonly queue: SessionQueue;
-  readonly differing = new Set<NodeId>();
-  readonly compareFrom = new Map<NodeId, number>();
+  readonly damaged = new Map<NodeId, readonly ExtentRun[]>();
   readonly slices = new RepairSlices();
   sessions: readonly Session[] = [];
   facts: SourceFacts = { view: 0, canBeSource: false, peers: [] };
@@ -92,15 +92,15 @@ export class TransferSource implements ResyncHost {
     for (const session of this.sessions) session.handle(event);
   }
 
-  private request({ peer, cause, from = 0 }: SessionRequest): void {
+  private request({ peer, cause, extents = [], slices = 0 }: SessionRequest): void {
     if (cause === 'verify' || cause === 'last-sync') {
       assert(cause === 'verify' || this.sessions.length === 0, 'a last sync starts beside no other session');
       this.queue.requestFirstLane({ kind: cause, peer, until: this.now + this.options.progressWaitMs });
       return this.startOnFirstLane();
     }
     const reason = reasonOf(cause);
-    if (cause === 'checked') this.compareFrom.set(peer, from);
-    if (cause === 'mended') this.slices.begin(peer, from);
+    if (cause === 'checked') this.damaged.set(peer, extents);
+    if (cause === 'mended') this.slices.begin(peer, slices);
     this.queue.request(peer, cause);
     if (!isUrgent(reason)) return;
     const facts = this.facts.peers.find(({ node }) => node === peer);
@@ -117,8 +117,6 @@ export class TransferSource implements ResyncHost {
       this.queue.beginView();
     }
     this.facts = facts;
-    // From here on the cluster record has them, or another primary has repaired them.
-    if (facts.follows) this.differing.clear();
     this.sessions.find((one) => one instanceof VerifySource)?.tick();
     this.startOnFirstLane();
     const before = this.sessions;

@@ -11,7 +11,7 @@ import type { FirstLaneRequest, QueueOptions } from '../backups/session-queue.js
 import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
-import type { Branch } from '../wire/disk-history.js';
+import type { Branch, ExtentRun } from '../wire/disk-history.js';
 import type { MessageOf, SessionKind, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId, StreamOffer } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
@@ -52,32 +52,6 @@ export interface TransferOptions extends QueueOptions {
    * continue in the same memory.
    */
   readonly closesAtOnce: boolean;
-}
-
-/**
- * Disk pages that differ between two members, although the guest has not written them since they were equal.
- */
-export interface DiskDamage {
-  readonly pages: number;
-  /** The first few of those pages, in order. */
-  readonly first: readonly { readonly disk: number; readonly page: number }[];
-  /**
-   * The encoded disk and page at which the next session continues the comparison; 0: everything was compared.
-   */
-  readonly next: number;
-}
-
-const diskStride = 2 ** 45;
-
-/** Decodes the data plane's report, in which each position is `disk * diskStride + page`. */
-export function damageOf(report: {
-  readonly pages: number;
-  readonly next: number;
-  readonly first: readonly number[];
-}): DiskDamage {
-  const { pages, next, first } = report;
-  const places = first.map((place) => ({ disk: Math.floor(place / diskStride), page: place % diskStride }));
-  return { pages, next, first: places };
 }
 
 /** The result of a session, kept for operators. */
@@ -122,7 +96,6 @@ export interface TransferRecord extends Outcome, RoundFigures {
   readonly finalPages: number;
   readonly finalSent: number;
   readonly stateBytes: number;
-  readonly damage: DiskDamage;
   /** If output waits for checkpoints: the number of the last output frame that this checkpoint covers. */
   readonly covered: number;
 }
@@ -183,8 +156,6 @@ export interface SourceFacts {
   readonly spared?: readonly NodeId[];
   /** The local guest is suspected of a fault. No checkpoint of it is captured until that is decided. */
   readonly suspected?: boolean;
-  /** Another replica leads. */
-  readonly follows?: boolean;
   /** The members whose intact disks differ from this host's, by the cluster record. */
   readonly differing?: readonly NodeId[];
   readonly peers: readonly PeerFacts[];
@@ -223,7 +194,6 @@ export type Answer =
   | { readonly type: 'collected'; readonly pages: number }
   /** `pending`: dirty pages that other sessions have collected meanwhile. */
   | { readonly type: 'round-done'; readonly figures: RoundFigures; readonly pending?: number }
-  | { readonly type: 'differing'; readonly damage: DiskDamage }
   | ({ readonly type: 'progress'; readonly memory?: RoundProgress } & RoundProgress)
   /** The delivery of input has stopped after the `vm-sync` log entry at `op`. */
   | { readonly type: 'held'; readonly op: Op }
@@ -255,15 +225,18 @@ export type SessionEvent = Timed<
   | { readonly type: 'peer-down'; readonly peer: NodeId }
 >;
 
-export interface SessionRequest {
+/** What a resync compares besides the known changes. */
+export interface RequestScope {
+  /** For `checked`: the damaged extents. */
+  readonly extents?: readonly ExtentRun[];
+  /** For `mended`: the number of slices into which the disks are split. */
+  readonly slices?: number;
+}
+
+export interface SessionRequest extends RequestScope {
   readonly type: 'request';
   readonly peer: NodeId;
   readonly cause: Cause | FirstLaneRequest['kind'];
-  /**
-   * For a disk check (`checked`): where it starts, which is `damage.next` of the previous session. For a
-   * repair (`mended`): the number of slices into which the disks are split.
-   */
-  readonly from?: number;
 }
 
 export type SourceEvent = SessionEvent | Timed<SessionRequest | ({ readonly type: 'tick' } & SourceFacts)>;
@@ -276,16 +249,12 @@ export type CommonStep =
   | { readonly type: 'attach'; readonly inbox: Uint8Array; readonly ram: Uint8Array }
   /** Data plane: compare only the disk extents that have changed since this generation. */
   | { readonly type: 'limit-disks'; readonly generation: number }
-  /**
-   * Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: no guest
-   * runs. `from`: the disk and page at which a round over `disks` starts.
-   */
+  /** Data plane: compare pages, and send those that differ. Answered by `round-done`. `final`: no guest runs. */
   | {
       readonly type: 'round';
       readonly round: number;
       readonly pages: RoundPages;
       readonly final: boolean;
-      readonly from: number;
     }
   /**
    * Log: propose a `vm-sync` log entry. Both sides stop delivering input after that entry. Answered by
@@ -316,6 +285,8 @@ export type ResyncSourceStep =
   | { readonly type: 'rebase'; readonly epoch: number }
   /** Data plane: also compare this slice of the disks, whether or not it has changed. */
   | { readonly type: 'add-slice'; readonly slice: number }
+  /** Data plane: the same for these extents. */
+  | { readonly type: 'add-extents'; readonly extents: readonly ExtentRun[] }
   /** Guest: make its vCPUs sleep for `percent` of the time. */
   | { readonly type: 'throttle'; readonly percent: number }
   /** Data plane: take the checkpoint, and send the final round from it. Answered by `captured`. */

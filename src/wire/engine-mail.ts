@@ -25,6 +25,7 @@ export const mailTags = {
   beat: 13,
   /** On the side channel too (src/adapters/control/rdma-recovery.ts). */
   rdmaTest: 14,
+  scrub: 15,
 } as const;
 
 /** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
@@ -68,6 +69,9 @@ export const repairProtocol = 14;
 
 /** From this protocol on, members report their machine, and the cluster record has media and hot-plugs. */
 export const machineProtocol = 14;
+
+/** From this protocol on, a server takes part in a scrub. */
+export const scrubProtocol = 15;
 
 /**
  * Faults that a member detects locally, and that keep it from being ready. Their order is part of the

@@ -12,6 +12,7 @@ import {
   backupHangs,
   dailyOperations,
   drawsSurvive,
+  rotIsRepaired,
   streamCommits,
   writeBurst,
 } from '../support/steps/passive.js';
@@ -39,6 +40,7 @@ void t.test(
       'a backup that hangs leaves the in-sync set, and returns': backupHangs,
       'a burst of writes larger than the staging memory': writeBurst,
       'daily operations': dailyOperations,
+      "a scrub repairs the primary's disk": rotIsRepaired,
       'all daemons die': allDaemonsDie,
       'a guest without a daemon is waited for': lastGuestWaits,
       "the primary's QEMU dies": qemuDies,

@@ -21,6 +21,8 @@ import { operations } from './operations.js';
 import { pathFault, pathFaultNames } from './path-faults.js';
 import type { PathFault } from './path-faults.js';
 import { repairSteps } from './repair-steps.js';
+import { rot, rotUpsets, rotVictims } from './rot.js';
+import type { RotEpisode } from './rot.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
 import { deployment, isDeploymentSeed, limits } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
@@ -48,6 +50,7 @@ export type Episode =
   | { readonly rebootDuring: Operation; readonly afterMs: number }
   | { readonly rebootBeside: GrayName }
   | { readonly lasting: LastingFault }
+  | { readonly rot: RotEpisode }
   | { readonly machine: MachineEpisode }
   | { readonly step: StreamStep; readonly victim: Victim };
 
@@ -153,6 +156,14 @@ function machineEpisodes(seed: number): Episode[] {
   return [{ machine: { change: random.pick(changeNames), ...(random.chance(0.7) && { crash }) } }];
 }
 
+/** As `sharedEpisodes`. */
+function rotEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 18_000_041);
+  if (random.chance(0.75)) return [];
+  const [victim, upset] = [random.pick(rotVictims), random.pick(rotUpsets)];
+  return [{ rot: { victim, upset, isBusy: random.chance(0.3), isKnown: random.chance(0.7) } }];
+}
+
 /** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   return drawnPlan(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
@@ -191,7 +202,10 @@ export function drawnPlan(
       ...machineEpisodes(seed),
     ],
   };
-  const plan = { ...drawn, episodes: [...drawn.episodes, ...repairEpisodes(seed, drawn.world)] };
+  const plan = {
+    ...drawn,
+    episodes: [...drawn.episodes, ...repairEpisodes(seed, drawn.world), ...rotEpisodes(seed)],
+  };
   const steps = streamSteps.filter(
     ({ world }) =>
       world.backups === (plan.world.backups ?? 'passive') && (world.members ?? 0) <= plan.world.members,
@@ -248,6 +262,11 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
   if ('rebootDuring' in episode) {
     judge.expectIncremental(null);
     return rebootDuring(drill, () => operations[episode.rebootDuring](drill), episode.afterMs);
+  }
+  if ('rot' in episode) {
+    judge.expectProtection(null);
+    judge.expectIncremental(null);
+    return rot(drill, episode.rot);
   }
   if ('lasting' in episode) {
     judge.expectProtection(null);

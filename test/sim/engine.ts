@@ -29,6 +29,7 @@ import { followRecord } from './devices.js';
 import { noSpace } from './host-faults.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
+import { SimScrub } from './scrubs.js';
 import {
   backupPolicy,
   bootTimes,
@@ -69,7 +70,7 @@ export function makeEngine(
   const { membership } = node.seat;
   const production = world.options.productionTiming === true;
   const settings = engineSettings(world.config, { vm: world.runsGuest(id) });
-  return new ReplicaEngine(
+  const engine = new ReplicaEngine(
     {
       ...settings,
       ...(world.options.arrival?.guarded === true && { firstHost: world.options.arrival.on }),
@@ -173,6 +174,7 @@ export function makeEngine(
           Object.assign(node.machine, { configured, restarts: true });
         },
       },
+      onScrubMessage: (from, bytes) => void node.scrub?.scrub.onMail(from, bytes),
       onMarked: () => world.beacons.instruct(node),
       suspectPath: (peer) => world.paths?.suspect(id, peer),
       sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
@@ -195,6 +197,8 @@ export function makeEngine(
       },
     },
   );
+  node.scrub = node.storage && world.runsGuest(id) ? new SimScrub(world, node, { engine, plane }) : null;
+  return engine;
 }
 
 /** The frames may have been taken by a guest that has ended since. */
@@ -362,11 +366,11 @@ export async function transfer(primary: SimNode, to: NodeId | null): Promise<boo
   return (await engineOf(primary).plannedTransfer(to)).ok;
 }
 
-/** `mended` is `sync --whole`, and `checked` is `verify --disks`. null: the request has to be repeated. */
+/** `mended` is `sync --whole`. null: the request has to be repeated. */
 export async function sync(
   primary: SimNode,
   to: NodeId,
-  reason: 'operator' | 'mended' | 'checked',
+  reason: 'operator' | 'mended',
 ): Promise<TransferRecord | null> {
   const record = await engineOf(primary).vm.sync(to, reason);
   return reason === 'operator' || record?.reason === reason ? record : null;

@@ -14,7 +14,7 @@ async function agentIsGone(drill: Drill): Promise<void> {
   mend(drill);
 }
 
-/** Records the result as `check-disks` and `sync --whole` do, for every backup. */
+/** Records the result as a scrub and `sync --whole` do, for every backup. */
 async function compare(drill: Drill, result: 'equal' | 'different'): Promise<void> {
   for (const { id } of drill.backups)
     await drill.answer('the check', noteComparison((await drill.primary()).engine!, id, result));

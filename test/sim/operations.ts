@@ -4,6 +4,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
+import { scrubSound } from './rot.js';
 import { otherTimes, overshootPages, stagedPages, watchfulGuard } from './settings.js';
 import type { SimNode } from './world.js';
 
@@ -30,11 +31,10 @@ async function transfer(drill: Drill): Promise<void> {
   );
 }
 
-async function sync(drill: Drill, reason: 'operator' | 'mended' | 'checked', node?: SimNode): Promise<void> {
+async function sync(drill: Drill, reason: 'operator' | 'mended', node?: SimNode): Promise<void> {
   if (reason !== 'operator') drill.judge.expectIncremental(null);
   await ask(drill, `sync (${reason})`, async (primary) => {
     const record = await engine.sync(primary, (node ?? drill.random.pick(drill.backups)).id, reason);
-    assert((record?.damage.pages ?? 0) === 0, 'verify --disks reports damage on sound disks');
     return record?.ok === true;
   });
 }
@@ -172,7 +172,7 @@ export const operations = {
   sync: (drill) => sync(drill, 'operator'),
   'sync --whole': (drill) => sync(drill, 'mended'),
   verify,
-  'verify --disks': (drill) => sync(drill, 'checked'),
+  'verify --disks': scrubSound,
   backup,
   'disk resize': resize,
   reload,

@@ -97,7 +97,9 @@ export class PassiveChecker {
 
   private require(node: SimNode, wanted: SimGuestState | null, name: string, parts: readonly Part[]): void {
     const found = this.stateOf(node);
-    const differing = parts.filter((part) => found[part] !== wanted?.[part]);
+    const differing = parts.filter(
+      (part) => found[part] !== wanted?.[part] && !(part === 'disk' && this.world.hasRot),
+    );
     assert(
       differing.length === 0,
       `a torn checkpoint: backup ${node.id} differs from ${name} in ${differing.join(', ')}`,

@@ -54,6 +54,7 @@ import {
   timeScale,
   withDefaults,
 } from './settings.js';
+import type { SimScrub } from './scrubs.js';
 import { SideChannel } from './side-channel.js';
 import { StorageTime } from './storage-time.js';
 
@@ -116,6 +117,7 @@ export interface SimNode {
   seat: Seat;
   started: boolean;
   engine: ReplicaEngine | null;
+  scrub?: SimScrub | null;
   tickedNs: number;
   /** As its host's configuration has it. Another one counts from the next start on. */
   timing: TimingConfig;
@@ -379,7 +381,8 @@ export class World {
     assert(node.alive, 'a dead process is not killed');
     this.countSyncs(node);
     node.engine?.stop();
-    node.engine = null;
+    node.scrub?.scrub.stop();
+    node.engine = node.scrub = null;
     node.storageTime.abort();
     if (losePower) this.unflushedLost += this.sim.loseUnflushed(node.id);
     if (node.orphan === null) node.guest?.end();
@@ -493,6 +496,10 @@ export class World {
   readonly stood = new Map<number, Map<NodeId, Capture>>();
   private readonly flipped = new Map<NodeId, Flipped>();
   flips = 0;
+  /** An image has planted damage, so it differs from its checkpoints. */
+  hasRot = false;
+  /** The date is so far ahead of the world's time. */
+  skippedMs = 0;
   /** Of guests that stand still to be compared, or to become copies: what they held. */
   private readonly standing = new Map<NodeId, GuestMemoryImage>();
 
@@ -528,7 +535,7 @@ export class World {
     this.standing.delete(node.id);
     if (before !== undefined && sessionsOf(node)?.verifies === false) this.restored++;
     assert(
-      before === undefined || sameImage(before, image()),
+      before === undefined || this.hasRot || sameImage(before, image()),
       `a session that leaves the guest of ${node.id} what it was has changed its memory or disk`,
     );
     this.unflip(node);
@@ -718,6 +725,7 @@ export class World {
     );
     if (eventLoopHangs) return;
     node.storageTime.step(stepMs);
+    node.scrub?.step();
     if (events > 0) {
       const events = this.sim.events(node.id).map(convertEvent);
       for (const event of events) this.onPlaneEvent(node, event);

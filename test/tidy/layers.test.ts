@@ -53,6 +53,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     setup: ['observe'],
     state: ['setup'],
     archive: ['state'],
+    scrub: ['archive'],
     admin: ['archive', 'observe', 'state'],
   },
   'src/adapters': {

@@ -108,6 +108,20 @@ tests:
         eval_time: 2m15s
         exp_alerts: []
 
+  - name: a failing scrub warns
+    interval: 15s
+    input_series:
+      - series: 'falcon_scrub_failing{vm="db",replica="h1"}'
+        values: 1x7
+    alert_rule_test:
+      - alertname: FalconScrubFailing
+        eval_time: 1m30s
+        exp_alerts:
+          - exp_labels: { vm: db, severity: warning }
+            exp_annotations:
+              summary: 'The scrub of the disks of db is overdue, or has found damage on every server.'
+              remedy: falcon health /var/lib/falcon/db
+
   - name: a faulty member warns, and a spare that is out of sync does not
     interval: 15s
     input_series:

@@ -1,8 +1,7 @@
 /** Which checks and repairs of the disks end a chain of backups. */
 import t from 'tap';
 
-import { noteDisksEqual } from '../../src/daemon/archive/chains.js';
-import { checkDisks } from '../../src/daemon/admin/disk-check.js';
+import { noteComparison, noteDisksEqual } from '../../src/daemon/archive/chains.js';
 import { sync } from '../../src/daemon/admin/requests.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { diskOrigin } from '../../src/guest/schedule.js';
@@ -14,14 +13,13 @@ const cluster = { config: { nodes, vm: { kind: 'qemu', disks: [{}] } } } as unkn
   typeof sync
 >[0];
 
-/** Its checks find damage, and its repairs are aborted. */
+/** Its repairs are aborted. */
 function primary(): ReplicaEngine {
   const current = {};
   const commit = async (change: object): Promise<string> => {
     Object.assign(current, change);
     return 'done';
   };
-  const damage = { pages: 1, first: [], next: 0 };
   return {
     role: 'primary',
     core: { status: { view: 1 } },
@@ -30,7 +28,7 @@ function primary(): ReplicaEngine {
       admin: { status: { diskNote: {} }, disksFoundEqual: () => undefined },
       verdict: () => null,
       roster: { survey: () => ({ own: { node: 0 }, members: [{ node: 0 }, { node: 1 }] }) },
-      sync: async (_node: number, reason: string) => ({ reason, ok: reason === 'checked', why: '', damage }),
+      sync: async (_node: number, reason: string) => ({ reason, ok: false, why: '' }),
     },
   } as unknown as ReplicaEngine;
 }
@@ -39,7 +37,7 @@ void t.test('no chain spans members whose disks differ, or an aborted repair', a
   const engine = primary();
   const origin = (node: string): DiskOrigin => diskOrigin(engine.vm.record.current.schedule, node);
   t.strictSame(origin('h1'), origin('h2'));
-  await checkDisks(cluster.config, engine, 0, 1);
+  await noteComparison(engine, 1, 'different');
   const damaged = origin('h1');
   t.strictNotSame(origin('h2'), damaged);
   t.match(await refusal(sync(cluster, engine, { node: 'h2', whole: true })), /^SYNC_ABANDONED/);

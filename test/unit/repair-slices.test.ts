@@ -29,7 +29,7 @@ function repair(slices: number) {
   const tick = (suspected = false) =>
     source.step({ type: 'tick', now: (now += 100), view: 1, canBeSource: true, peers, suspected }, out);
   tick();
-  source.step({ type: 'request', now, peer: 1, cause: 'mended', from: slices }, out);
+  source.step({ type: 'request', now, peer: 1, cause: 'mended', slices }, out);
 
   /** Runs the next session. */
   const slice = (ending: 'ok' | 'suspected' | 'failed') => {

@@ -8,7 +8,7 @@ import t from 'tap';
 import type { Cause } from '../../src/backups/types.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { whyDisksDiffer, noProgress } from '../../src/transfer/resync-source.js';
+import { noProgress } from '../../src/transfer/resync-source.js';
 import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
@@ -161,6 +161,7 @@ class Pair {
       case 'rebase':
       case 'limit-disks':
       case 'add-slice':
+      case 'add-extents':
       case 'throttle':
         return;
       case 'collect':
@@ -402,65 +403,22 @@ void t.test('the guest pauses only for its checkpoint, however long the link tak
   t.end();
 });
 
-void t.test('a backup whose disks are compared', (t) => {
-  const compare = (based: boolean, pages: number): { asked: string[]; why: string | undefined } => {
+void t.test('the repair of damaged extents overwrites nothing else', (t) => {
+  const extents = [[5, 1]] as const;
+  const repair = (based: boolean): SessionEffect[] => {
     const source = sourceWith();
     const out: SessionEffect[] = [];
     const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
     const session = sessionId(1, 1);
     source.step({ type: 'tick', now: 1, view: 1, canBeSource: true, peers }, out);
-    source.step({ type: 'request', now: 1, peer: 1, cause: 'checked' }, out);
-    source.step({ type: 'tick', now: 2, view: 1, canBeSource: true, peers }, out);
+    source.step({ type: 'request', now: 1, peer: 1, cause: 'checked', extents }, out);
     source.step({ type: 'opened', now: 2, session, inbox: none }, out);
     const accept = { type: 'accept', session, based, inbox: none, ram: none } as const;
     source.step({ type: 'mail', now: 3, from: 1, message: accept }, out);
-    for (let now = 4; now < 12; now++) {
-      source.step({ type: 'collected', now, session, pages: 0 }, out);
-      const damage = { pages, first: [{ disk: 0, page: 5 }], next: 0 };
-      source.step({ type: 'differing', now, session, damage }, out);
-      source.step({ type: 'round-done', now, session, figures }, out);
-    }
-    source.step({ type: 'tick', now: 60, view: 1, canBeSource: true, peers }, out);
-    const ended = out.find((effect) => effect.type === 'record');
-    return {
-      asked: out.flatMap((effect) => (effect.type === 'round' ? [effect.pages] : [])),
-      why: ended?.record.why,
-    };
+    return out.filter(({ type }) => type === 'add-extents' || type === 'record');
   };
-  const asked = ['since-base', 'disks', 'pending', 'pending'];
-  t.same(compare(true, 1), { asked, why: whyDisksDiffer }, 'is left as it is if they differ');
-  t.match(compare(true, 0), { asked, why: undefined }, 'becomes a copy if they do not');
-  t.match(compare(false, 0), { asked: [], why: /not known what has changed/ });
-  t.end();
-});
-
-void t.test('a comparison that was given up half-way does not pass for the rest', (t) => {
-  const source = sourceWith();
-  const out: SessionEffect[] = [];
-  const peers = [{ node: 1, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 }];
-  let now = 1;
-  /** Where the comparison begins that a session makes; it gets as far as window 256. */
-  const begunAt = (): number | undefined => {
-    out.length = 0;
-    source.step({ type: 'tick', now: (now += 10_000), view: 1, canBeSource: true, peers }, out);
-    source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
-    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
-    const session = source.running[0]?.session ?? 0;
-    source.step({ type: 'opened', now, session, inbox: none }, out);
-    const message = { type: 'accept', session, based: true, inbox: none, ram: none } as const;
-    source.step({ type: 'mail', now, from: 1, message }, out);
-    for (let i = 0; i < 6; i++) {
-      source.step({ type: 'collected', now, session, pages: 0 }, out);
-      source.step({ type: 'differing', now, session, damage: { pages: 0, first: [], next: 256 } }, out);
-      source.step({ type: 'round-done', now, session, figures }, out);
-    }
-    source.step({ type: 'peer-down', now, peer: 1 }, out);
-    return out.flatMap((effect) =>
-      effect.type === 'round' && effect.pages === 'disks' ? [effect.from] : [],
-    )[0];
-  };
-  t.equal(begunAt(), 0);
-  t.equal(begunAt(), 0, 'whoever asks anew hears of all');
+  t.has(repair(true), [{ type: 'add-extents', extents }]);
+  t.match(repair(false), [{ record: { why: /not known what has changed/ } }]);
   t.end();
 });
 
@@ -484,30 +442,9 @@ void t.test('a disk that may be the right one is not written over', (t) => {
   };
   tick(true, false, [1]);
   t.match(accepted(false), /no operator has chosen/, 'the cluster record keeps a finding for every primary');
-  tick(true, true);
-  source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
-  tick(true, true);
-  t.equal(accepted(true), undefined);
-  const damage = { pages: 1, first: [{ disk: 0, page: 5 }], next: 0 };
-  for (let i = 0; i < 8; i++) {
-    source.step({ type: 'collected', now, session, pages: 0 }, out);
-    source.step({ type: 'differing', now, session, damage }, out);
-    source.step({ type: 'round-done', now, session, figures }, out);
-  }
-  t.equal(source.running.length, 0);
-  tick(true, false);
-  t.match(
-    accepted(false),
-    /no operator has chosen the correct ones/,
-    'its guest is gone, and would be filled',
-  );
   source.step({ type: 'request', now, peer: 1, cause: 'mended' }, out);
-  tick(true, false);
-  t.equal(accepted(false), undefined, 'an operator has said it');
-  source.step({ type: 'peer-down', now, peer: 1 }, out);
-  tick(false, false);
-  tick(true, false);
-  t.equal(accepted(false), undefined, 'another one has led meanwhile');
+  tick(true, false, [1]);
+  t.equal(accepted(false), undefined, 'an operator has chosen');
   t.end();
 });
 

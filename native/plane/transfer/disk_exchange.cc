@@ -78,21 +78,12 @@ void DiskSource::Limit(std::span<const std::byte> extents) {
   limited_ = true;
 }
 
-void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first, bool still,
-                       size_t from) {
+void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first, bool still) {
   FALCON_CHECK(!running());
-  compares_ = which == RoundPages::kDisks;
-  sweeps_used_ = compares_ || (which != RoundPages::kPending && since == nullptr && !limited_);
+  sweeps_used_ = which != RoundPages::kPending && since == nullptr && !limited_;
   if (which == RoundPages::kSinceBase && since != nullptr)
     ungathered_.AddPages(since->SharedChanges(), first);
-  if (compares_) {
-    differing_ = pages_ = NoPages(places_);
-    adds_ = DiskAdds::kUsed;
-    from_ = from;
-    next_ = compared_ = 0;
-  } else {
-    pages_ = std::exchange(pending_, NoPages(places_));
-  }
+  pages_ = std::exchange(pending_, NoPages(places_));
   still_ = still;
   figures_ = {};
   passed_ = planned_ = 0;
@@ -102,7 +93,7 @@ void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first
 }
 
 void DiskSource::Gather() {
-  if (!compares_ && !ungathered_.Step(&pages_)) return progress_.Advance(1);
+  if (!ungathered_.Step(&pages_)) return progress_.Advance(1);
   // Even if there is nothing to look for: what was written last may not have left yet.
   step_ = Phase::kUsed;
   aside_does_ =
@@ -112,10 +103,7 @@ void DiskSource::Gather() {
 // Aside, unless the sweep is small.
 Status DiskSource::FindWindows() {
   if (Status s = sweeps_used_ ? FindUsed() : Ok(); !s.ok()) return s;
-  for (size_t disk = 0; disk < pages_.size(); ++disk) {
-    windows_[disk] = WindowsOf(pages_[disk]);
-    if (!compares_ && compared()) differing_[disk].Subtract(pages_[disk]);
-  }
+  for (size_t disk = 0; disk < pages_.size(); ++disk) windows_[disk] = WindowsOf(pages_[disk]);
   return Ok();
 }
 
@@ -183,7 +171,7 @@ Status DiskSource::TakeWindows(std::span<const std::byte> answer) {
     holes_[disk].Subtract(theirs[disk]);
     windows_[disk].Subtract(holes_[disk]);
   }
-  BeginPipeline(0);
+  BeginPipeline();
   return Ok();
 }
 
@@ -192,12 +180,12 @@ void DiskSource::BeginWindows() {
   // On ZFS a search for holes waits for the pool. The last sweep waits for that only after a
   // discard so large that reading it would take longer.
   const bool may_search = !still_ || CountOf(pages_) > kLargeRoundPages;
-  if (may_search && !compares_ && CountOf(windows_) >= kHolesWorthAsking) {
+  if (may_search && CountOf(windows_) >= kHolesWorthAsking) {
     step_ = Phase::kHoles;
     aside_does_ = session_.aside->Do([this] { FindHoles(); });
     return;
   }
-  BeginPipeline(compares_ ? from_ : 0);
+  BeginPipeline();
 }
 
 // Aside. What the guest writes into a hole meanwhile is noted for the next sweep.
@@ -219,16 +207,13 @@ void DiskSource::FindHoles() {
 void DiskSource::AfterHoles() {
   if (CountOf(holes_) >= kHolesWorthAsking)
     return AskForWindows(DiskAdds::kUsed, Phase::kTheirUsed);
-  BeginPipeline(0);
+  BeginPipeline();
 }
 
-// `from`: a window, counted over all disks.
-void DiskSource::BeginPipeline(size_t from) {
-  for (disk_ = 0; disk_ < windows_.size() && from >= windows_[disk_].pages(); ++disk_)
-    from -= windows_[disk_].pages();
-  window_ = from;
+void DiskSource::BeginPipeline() {
+  disk_ = 0;
+  window_ = 0;
   planned_ = CountOf(windows_);
-  if (compares_) planned_ = std::min<size_t>(planned_, kComparedMost);
   step_ = Phase::kWindows;
   TakeTurn();
 }
@@ -281,20 +266,6 @@ void DiskSource::AddFigures(RoundFigures* figures) const {
   figures->equal += figures_.equal;
   figures->sent += figures_.sent;
   figures->bytes += figures_.bytes;
-}
-
-std::array<uint64_t, kTransferNumbers> DiskSource::differing() const {
-  std::array<uint64_t, kTransferNumbers> numbers{};
-  numbers[1] = next_;
-  size_t next = 2;
-  for (uint64_t disk = 0; disk < differing_.size(); ++disk) {
-    const PageSet& pages = differing_[disk];
-    numbers[0] += pages.Count();
-    for (size_t page = pages.Next(0); page < pages.pages() && next < numbers.size();
-         page = pages.Next(page + 1))
-      numbers[next++] = (disk << kDiskShift) + page;
-  }
-  return numbers;
 }
 
 }  // namespace falcon

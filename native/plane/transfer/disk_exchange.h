@@ -96,9 +96,7 @@ class DiskSource {
   void Limit(std::span<const std::byte> extents);
   // A sweep over what is pending, and for a first round over what has changed `since`, or, null,
   // all that the images use.
-  // `from`: with kDisks, the window to begin with, counted over all disks.
-  void Begin(RoundPages which, const TransferBase* since, size_t first, bool still,
-             size_t from = 0);
+  void Begin(RoundPages which, const TransferBase* since, size_t first, bool still);
   // The next sweep will read from copies, and the target may add nothing. False: the host has no
   // address space for them.
   [[nodiscard]] bool MakeCopies();
@@ -118,14 +116,6 @@ class DiskSource {
   void Hurry(bool hurries) { hurries_.store(hurries, std::memory_order_relaxed); }
   // Of the sweep that ran last.
   void AddFigures(RoundFigures* figures) const;
-  // A sweep over all that the disks have was made (RoundPages::kDisks).
-  [[nodiscard]] bool compared() const { return !differing_.empty(); }
-  // What differed then, and has not been changed until the last sweep began: how many pages; where
-  // the next such sweep is to begin, or 0, since a guest stands still meanwhile; and the first
-  // pages, each behind its disk's number times 2^kDiskShift.
-  static constexpr int kDiskShift = 45;
-  static constexpr uint32_t kComparedMost = 64;  // windows in one sweep: 256 MiB
-  [[nodiscard]] std::array<uint64_t, kTransferNumbers> differing() const;
 
  private:
   enum class Phase : uint8_t {
@@ -155,7 +145,7 @@ class DiskSource {
   void BeginWindows();
   void FindHoles();
   void AfterHoles();
-  void BeginPipeline(size_t from);
+  void BeginPipeline();
   void EndSweep();
   Status FindUsed();
 
@@ -180,19 +170,15 @@ class DiskSource {
   DiskAdds adds_ = DiskAdds::kChanged;
   bool still_ = false;
   bool limited_ = false;
-  bool sweeps_used_ = false;        // the sweep looks at all that the images use
-  bool compares_ = false;           // and moves nothing
-  std::vector<PageSet> differing_;  // none: nothing was compared
-  DiskChanges ungathered_;          // for the next sweep, as well as `pending_`
-  std::vector<PageSet> pending_;    // for the next sweep
-  std::vector<PageSet> pages_;      // of the sweep that runs
-  std::vector<PageSet> windows_;    // in which either side has changed something
-  std::vector<PageSet> holes_;      // those of them that are holes here
-  std::vector<PageSet> sent_;       // windows that the target may have staged pages of
+  bool sweeps_used_ = false;      // the sweep looks at all that the images use
+  DiskChanges ungathered_;        // for the next sweep, as well as `pending_`
+  std::vector<PageSet> pending_;  // for the next sweep
+  std::vector<PageSet> pages_;    // of the sweep that runs
+  std::vector<PageSet> windows_;  // in which either side has changed something
+  std::vector<PageSet> holes_;    // those of them that are holes here
+  std::vector<PageSet> sent_;     // windows that the target may have staged pages of
   uint32_t disk_ = 0;
-  size_t window_ = 0;  // from where the next question is looked for
-  size_t from_ = 0, next_ = 0;
-  uint32_t compared_ = 0;            // windows
+  size_t window_ = 0;                // from where the next question is looked for
   size_t passed_ = 0, planned_ = 0;  // windows
   std::atomic<bool> hurries_{false};
   bool awaits_answer_ = false;

@@ -68,12 +68,7 @@ void DiskSource::TakeTurn() {
 bool DiskSource::FindNextWindow() {
   for (; disk_ < windows_.size(); ++disk_, window_ = 0) {
     window_ = windows_[disk_].Next(window_);
-    if (window_ >= windows_[disk_].pages()) continue;
-    if (!compares_ || compared_++ < kComparedMost) return true;
-    next_ = window_;
-    for (uint32_t disk = 0; disk < disk_; ++disk) next_ += windows_[disk].pages();
-    disk_ = static_cast<uint32_t>(windows_.size());
-    break;
+    if (window_ < windows_[disk_].pages()) return true;
   }
   return false;
 }
@@ -145,8 +140,6 @@ Status DiskSource::Work() {
 
 void DiskSource::DigestOwn(Window* window) const {
   const DiskImage& disk = disks_[window->disk];
-  // A verification is about the disk, and not about the host's page cache.
-  if (compares_) disk.Forget(size_t{window->index} * kWindowPages, kWindowPages);
   const auto digest = [&](const auto& from) {
     return DigestPages(from, window->index, window->pages, hasher_, &window->own);
   };
@@ -160,12 +153,6 @@ Status DiskSource::Compare(const Window& window) {
     return s;
   figures_.pages += pages.Count();
   figures_.equal += pages.Count() - differing.Count();
-  if (compares_) {
-    figures_.pages -= differing.Count();
-    for (size_t page = differing.Next(0); page < kWindowPages; page = differing.Next(page + 1))
-      differing_[window.disk].Set(size_t{window.index} * kWindowPages + page);
-    return Ok();
-  }
   if (differing.Empty()) return Ok();
   const auto read = [&](const auto& from) {
     return ReadPages(from, window.index, differing, &WindowBuffer());

@@ -107,9 +107,7 @@ struct TransferOptions {
   [[nodiscard]] RegionId SourceInbox() const;
 };
 
-// kDisks: whatever either side's disks have is compared, nothing is moved, and what is pending
-// stays so.
-enum class RoundPages : uint8_t { kResident = 0, kSinceBase = 1, kPending = 2, kDisks = 3 };
+enum class RoundPages : uint8_t { kResident = 0, kSinceBase = 1, kPending = 2 };
 
 struct RoundFigures {
   // Looked at = equal + sent + found. `found` differed, and the target had them at other places;
@@ -159,7 +157,6 @@ struct TransferNews {
   enum class Kind : uint8_t {
     kRound,
     kCopied,  // answers CopyPending
-    kDiffering,
     kSent,
     kProgress,
     kArrived,
@@ -168,9 +165,8 @@ struct TransferNews {
     kVerified
   };
   Kind kind;
-  std::array<uint64_t, kTransferNumbers>
-      numbers{};    // kProgress: as Source::Progress; kRound: figures; kDiffering: as
-                    // DiskSource::differing; kArrived: op, boot op
+  // kProgress: as Source::Progress; kRound: figures; kArrived: op, boot op
+  std::array<uint64_t, kTransferNumbers> numbers{};
   std::string why;  // kFailed: "CODE detail"
 };
 
@@ -240,13 +236,8 @@ class TransferSource : public TransferSession {
   // After kCopied: the checkpoint has other contents for these pages, or zeros on the disks.
   virtual void Replace(size_t page, const std::byte* content) = 0;
   virtual void Zero(PageRun run) = 0;
-  // `bases` gives the pages since the common point, and with `final` begins a new one. `from`: with
-  // kDisks, where to begin.
-  virtual void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases,
-                     size_t from) = 0;
-  void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases) {
-    Round(round, pages, final, bases, 0);
-  }
+  // `bases` gives the pages since the common point, and with `final` begins a new one.
+  virtual void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases) = 0;
   // Once the last round has begun. `plane`: of GuestPort::CaptureState. Reads the state of devices
   // from `path`.
   virtual Status Send(Op op, Op boot_op, const std::string& path,

@@ -118,8 +118,7 @@ class Source final : public TransferSource {
     if (disks_ != nullptr) disks_->Zero({run.first - pages_, run.count});
   }
 
-  void Round(uint32_t round, RoundPages which, bool final, TransferBases* bases,
-             size_t from) override {
+  void Round(uint32_t round, RoundPages which, bool final, TransferBases* bases) override {
     FALCON_CHECK(step_ == Step::kIdle);
     round_ = round;
     final_ = final;
@@ -130,12 +129,12 @@ class Source final : public TransferSource {
         which == RoundPages::kResident || (which == RoundPages::kSinceBase && since == nullptr);
     looked_at_ = which == RoundPages::kPending ? pending_ : PageSet(pages_);
     if (which == RoundPages::kSinceBase && !all) looked_at_.UnitePart(since->changed, 0);
-    if (disks_ != nullptr) disks_->Begin(which, all ? nullptr : since, pages_, final, from);
+    if (disks_ != nullptr) disks_->Begin(which, all ? nullptr : since, pages_, final);
     const bool all_known = first && !all && since != nullptr && since->resident.pages() == pages_;
     if (all_known) resident_.Unite(since->resident);
     resident_known_ = resident_known_ || all_known;
     ++rounds_;
-    if (which != RoundPages::kDisks) pending_ = PageSet(pages_);
+    pending_ = PageSet(pages_);
     if (final)
       bases->Begin(options_.peer, options_.pages(), resident_known_ ? resident_ : PageSet());
     began_ = 0;
@@ -367,8 +366,6 @@ class Source final : public TransferSource {
     if (step_ == Step::kTell) {
       ++*done;
       step_ = Step::kIdle;
-      if (disks_ != nullptr && disks_->compared())
-        news->push_back({TransferNews::Kind::kDiffering, disks_->differing(), {}});
       news->push_back({TransferNews::Kind::kRound, Numbers(), {}});
       if (sending_) StartState();
     }

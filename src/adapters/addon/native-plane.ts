@@ -22,7 +22,7 @@ import type { ExtentRun } from '../../wire/disk-history.js';
 
 const nsPerMs = 1e6;
 const guestModes = { none: 0, booting: 1, running: 2 } as const;
-const roundPages: Record<RoundPages, number> = { resident: 0, 'since-base': 1, pending: 2, disks: 3 };
+const roundPages: Record<RoundPages, number> = { resident: 0, 'since-base': 1, pending: 2 };
 
 type OfView = Record<
   'promise' | 'lead' | 'resign' | 'holdInput' | 'releaseInput' | 'surrender' | 'reclaim' | 'openGate',
@@ -76,7 +76,7 @@ export interface PlaneCommands extends OfView, OfSession {
   transferLimitDisks: Session & { changes: Uint8Array };
   transferCollecting: object;
   transferCollected: Session & { file: string };
-  transferRound: Session & Numbers<'round' | 'pages' | 'from'> & { final: boolean };
+  transferRound: Session & Numbers<'round' | 'pages'> & { final: boolean };
   transferCapture: Session & { round: number; passive: boolean; paused: boolean };
   transferSend: Session & { file: string };
   transferTake: Session & { file: string };
@@ -257,8 +257,8 @@ export class NativePlane implements DataPlane {
   transferCollected(session: number, file: string): void {
     this.command('transferCollected', { session, file });
   }
-  transferRound(session: number, round: number, pages: RoundPages, final: boolean, from = 0): void {
-    this.command('transferRound', { session, round, pages: roundPages[pages], final, from });
+  transferRound(session: number, round: number, pages: RoundPages, final: boolean): void {
+    this.command('transferRound', { session, round, pages: roundPages[pages], final });
   }
   transferSync(session: number): void {
     this.command('transferSync', { session });
@@ -460,10 +460,6 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
         session: op,
         figures: { ...counts, digestNs, waitNs, refineNs, moveNs },
       };
-    }
-    case 'transfer-differing': {
-      const [pages = 0, next = 0, ...first] = event.numbers ?? [];
-      return { type: 'transfer-differing', session: op, pages, next, first: first.slice(0, pages) };
     }
     case 'transfer-held':
       return { type: 'transfer-held', session: op, op: event.numbers?.[0] ?? 0 };

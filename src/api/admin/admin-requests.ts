@@ -20,7 +20,8 @@ import type { Latencies } from './latencies.js';
 import type { Membership, SurvivorState } from '../config/membership.js';
 import { returns } from './request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from './request-table.js';
-import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
+import type { DiskCheckResult } from './scrub-status.js';
+import type { DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
 import { shapeSchema } from '../directory/vm-shape.js';
 
 const none = z.object({});
@@ -309,8 +310,20 @@ export const adminRequests = {
     params: none,
     result: returns<{ readonly held: boolean }>('`{held}`: whether they were frozen until now'),
   },
+  scrub: {
+    description:
+      'Begin a scrub at full speed. `disks.scrub.pass` of `status` shows its progress. Primary only.',
+    params: z.object({
+      nodes: z
+        .array(z.string())
+        .min(1)
+        .max(bounds.nodesMax)
+        .describe('The backups that take part, by their names.'),
+    }),
+    result: returns<{ readonly number: number }>('`{number}`: that of the pass'),
+  },
   'check-disks': {
-    description: "Compare a backup's disks with the primary's. Primary only.",
+    description: 'Scrub the disks of a backup and the primary, and wait for the result. Primary only.',
     params: z.object({ node: backup }),
     result: returns<DiskCheckResult>('one element of `results` in `falcon verify --disks --json`'),
   },

@@ -17,6 +17,7 @@ export type ReplicaEvent =
   | 'request'
   | 'limit'
   | 'backup'
+  | 'scrub'
   | DisruptionRecord['act'];
 
 export interface EventRecord {

@@ -13,6 +13,7 @@ import type { BackupsStatus } from '../config/backups.js';
 import type { MachineStatus } from './machine-status.js';
 import type { ShapeStatus } from '../directory/vm-shape.js';
 import type { PathStatus } from '../../paths/pairs.js';
+import type { ScrubStatus } from './scrub-status.js';
 
 export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost' | 'adopted';
 
@@ -226,20 +227,6 @@ export interface SyncStatus {
   readonly verified: readonly VerifyResult[];
 }
 
-/**
- * The result of comparing a backup's disks with the primary's: pages that differ although no guest has
- * written them.
- */
-export interface DiskCheckResult {
-  readonly source: string;
-  readonly target: string;
-  /** Pages of 4096 bytes. */
-  readonly pages: number;
-  /** The first of them. */
-  readonly first: readonly { readonly disk: string; readonly byte: number }[];
-  readonly durationMs: number;
-}
-
 /** The RDMA port of a replica, and what its queue pairs did. */
 export interface RdmaStatus {
   readonly device: string;
@@ -358,6 +345,8 @@ export interface DiskStatus {
   readonly levelAt: string | null;
   /** When they were last copied from, or verified against, another member's in full; null: never. */
   readonly equalAt: string | null;
+  /** Absent: the VM has one server. */
+  readonly scrub?: ScrubStatus;
 }
 
 export interface ScheduleStatus extends Schedule {

@@ -27,13 +27,17 @@ export const health: Command = {
     '  2  UNPROTECTED  it serves, and tolerates no host failure\n' +
     '  2  DOWN         it should serve, and does not\n' +
     '  3  UNKNOWN      the primary cannot be asked, or the check itself failed\n\n' +
-    'A scheduled backup that has failed, is overdue or has a warning makes the exit code at least 1.',
+    'A scheduled backup that has failed, is overdue or has a warning makes the exit code at least 1.\n' +
+    'So does a scrub of the disks that is overdue, or has found damage on every server.',
   options: { json: { type: 'boolean', help: 'print state, reason, action and remedy as a JSON object' } },
   usageExit: pluginCodes.UNKNOWN,
   async run(directory, options, output) {
     const found = await check(directory);
     output.out(options.flag('json') ? JSON.stringify(found) : healthLine(found));
-    return Math.max(pluginCodes[found.state], found.backups === undefined ? 0 : pluginCodes.DEGRADED);
+    return Math.max(
+      pluginCodes[found.state],
+      (found.backups ?? found.scrub) === undefined ? 0 : pluginCodes.DEGRADED,
+    );
   },
 };
 

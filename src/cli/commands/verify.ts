@@ -1,6 +1,8 @@
-import type { DiskCheckResult, VerifyResult } from '../../api/admin/status.js';
+import type { DiskCheckResult } from '../../api/admin/scrub-status.js';
+import type { VerifyResult } from '../../api/admin/status.js';
 import { exitCodes } from '../../lib/errors.js';
 import { verifyDisks, verifyGuests } from '../../operations/check/verify.js';
+import { placesText } from '../../operations/observe/scrub-text.js';
 import type { Command, Output } from '../command.js';
 import { verifyLines } from '../verify-printer.js';
 
@@ -12,8 +14,8 @@ export const verify: Command = {
     'The VM pauses briefly. Healthy guests differ somewhat, so it reports how much and where, without a\n' +
     'verdict. With `vm.backups: passive` the backup gets no input meanwhile, so they also differ by all that\n' +
     'clients have changed.\n\n' +
-    'With --disks it looks for silent corruption, and repairs it where a third replica shows which disk is\n' +
-    'damaged. The VM keeps running.',
+    'With --disks it runs the monthly scrub now, at full speed. That looks for silent corruption, and repairs it\n' +
+    'where it is known which disk is damaged. The VM keeps running.',
   options: {
     disks: { type: 'boolean', help: 'compare the disks instead, and repair damage' },
     node: { type: 'string', value: 'NODE', help: 'only this backup [all with a ready guest]' },
@@ -51,8 +53,8 @@ function compareDisks(directory: string, node: string | null, json: boolean, out
     directory,
     {
       node,
-      onCompared: (results, verdict) => {
-        if (json) output.out(JSON.stringify({ results, ...verdict }));
+      onCompared: ({ results, damaged, open }) => {
+        if (json) output.out(JSON.stringify({ results, damaged, open }));
         else for (const result of results) output.out(resultLine(result));
       },
     },
@@ -62,7 +64,5 @@ function compareDisks(directory: string, node: string | null, json: boolean, out
 
 function resultLine({ source, target, pages, first }: DiskCheckResult): string {
   if (pages === 0) return `the disks of ${target} are as ${source}'s`;
-  const places = first.map(({ disk, byte }) => `${disk} at byte ${byte}`).join(', ');
-  const more = pages > first.length ? ', ...' : '';
-  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that the guest has not written: ${places}${more}`;
+  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that the guest has not written: ${placesText({ pages, first })}`;
 }

@@ -7,9 +7,8 @@ import { bounds } from '../../lib/bounds.js';
 import { askAgent } from './agent-request.js';
 import { allowMigration } from './allow-migration.js';
 import { audit } from './audit.js';
-import { noteDisksEqual } from '../archive/chains.js';
 import { archiveHandlers } from '../archive/requests.js';
-import { checkDisks } from './disk-check.js';
+import { scrubHandlers } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import {
   changeMedium,
@@ -23,7 +22,6 @@ import { replaceMember } from './member-replace.js';
 import { memberHandlers } from './member-requests.js';
 import type { Parts } from '../parts.js';
 import {
-  backup,
   boot,
   changeSafety,
   discardGuest,
@@ -43,7 +41,6 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
   const { engine, plane, shapes, journal, names, manager, sources, now } = parts;
   const { cluster, node, paths, running } = parts.stored;
   const { guest, qemu = null } = parts.vm;
-  const self = parts.members.self.index;
   return {
     status: () => ({ ...replicaStatus(sources()), shape: shapes.status, machine: machineStatus(parts) }),
     verdict: () => parts.relay.ask(),
@@ -58,17 +55,12 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     sync: (params) => sync(cluster, engine, params),
     verify: (params) => verify(cluster, node, engine, params),
     audit: (params) => audit(engine, qemu, params),
-    'check-disks': (params) => checkDisks(cluster.config, engine, self, backup(cluster, engine, params)),
     boot: (params) => boot(cluster, engine, params),
     power: (params) => power(engine, params),
     'restart-vm': (params) => restartVm(engine, params, now()),
     'allow-migration': (params) => allowMigration(running.current, engine, qemu, params),
     reserve: () => ({ reserved: engine.vm.guest.reserve(bounds.backupKeepMs) }),
     'keep-disks': () => ({ kept: engine.vm.guest.reserve(bounds.backupKeepMs) }),
-    'disks-equal': async () => {
-      await noteDisksEqual(engine);
-      return {};
-    },
     'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
     reshape: (params) =>
       reshape({ ...cluster, config: running.current }, node.name, engine, shapes.paths, params),
@@ -99,6 +91,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'change-safety': (params) => changeSafety(running, engine, params),
     member: (params) => replaceMember({ running, node, engine }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
+    ...scrubHandlers(parts),
     ...archiveHandlers(parts),
     ...parts.scheduler.handlers,
     ...manager?.handlers,

@@ -88,26 +88,20 @@ function lasting<T>(outcome: T | null): T {
  * The error for an aborted session. After a loss of leadership, the request can be repeated at the next
  * primary.
  */
-export function givenUp(code: 'VERIFY_ABANDONED' | 'SYNC_ABANDONED', why: string, whose = ''): FalconError {
-  return new FalconError(why === whyNoLongerSource ? 'LEADERSHIP_LOST' : code, `${whose}${why}`);
+function givenUp(code: 'VERIFY_ABANDONED' | 'SYNC_ABANDONED', why: string): FalconError {
+  return new FalconError(why === whyNoLongerSource ? 'LEADERSHIP_LOST' : code, why);
 }
 
 /**
  * Runs a session that compares more than an ordinary resync, so neither a running session nor one that output
- * waited for can replace it. Errors: LEADERSHIP_LOST, VERIFY_ABANDONED, SYNC_ABANDONED.
+ * waited for can replace it. Errors: LEADERSHIP_LOST, SYNC_ABANDONED.
  */
-export async function copyFor(
-  reason: 'checked' | 'mended',
-  engine: ReplicaEngine,
-  node: NodeId,
-  from = 0,
-): Promise<TransferRecord> {
+async function resyncWhole(engine: ReplicaEngine, node: NodeId): Promise<TransferRecord> {
   for (let tries = 0; tries < triesMax; tries++) {
-    const record = lasting(await engine.vm.sync(node, reason, from));
-    if (record.reason === reason) return record;
+    const record = lasting(await engine.vm.sync(node, 'mended'));
+    if (record.reason === 'mended') return record;
   }
-  const code = reason === 'checked' ? 'VERIFY_ABANDONED' : 'SYNC_ABANDONED';
-  throw new FalconError(code, 'the member is needed for other resyncs');
+  throw new FalconError('SYNC_ABANDONED', 'the member is needed for other resyncs');
 }
 
 /** Resyncs a member from this primary's guest, and returns the session's record. */
@@ -122,7 +116,7 @@ export async function sync(
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
   // Also beforehand: a resync that is aborted, or loses its primary, may have repaired some blocks.
   if (params.whole) await endArchiveChains(engine);
-  const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.vm.sync(node));
+  const record = params.whole ? await resyncWhole(engine, node) : lasting(await engine.vm.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
   if (params.whole) await noteComparison(engine, node, 'equal');
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));

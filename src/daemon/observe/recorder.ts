@@ -41,7 +41,7 @@ const resyncCauses: Readonly<Record<Cause, string>> = {
   handover: 'leadership was being transferred to it',
   spare: 'it was out of sync',
   mode: 'it was switching between active and passive',
-  checked: 'its disks were being verified',
+  checked: 'a scrub had found its disks damaged',
   mended: 'a full resync was requested',
 };
 

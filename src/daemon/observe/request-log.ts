@@ -11,6 +11,7 @@ const actions: readonly AdminMethod[] = [
   'sync',
   'verify',
   'audit',
+  'scrub',
   'check-disks',
   'member',
   'member-add',

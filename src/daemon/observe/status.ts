@@ -1,4 +1,5 @@
 /** Builds a replica's status. */
+import type { ScrubStatus } from '../../api/admin/scrub-status.js';
 import type { SessionDriver } from '../../engine/sessions/driver.js';
 import { bounds } from '../../lib/bounds.js';
 import type { BootstrapMember, Refusal, Refusals } from '../../adapters/control/bootstrap.js';
@@ -70,6 +71,7 @@ export interface StatusSources {
   readonly pathsTo: (peer: number) => readonly PathStatus[];
   readonly schedule: ScheduleStatus | null;
   readonly usage: GuestUsage | null;
+  readonly scrub: () => ScrubStatus | null;
 }
 
 /** null: this replica does not lead. */
@@ -157,7 +159,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       ...sources.hardware,
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],
     },
-    disks: sources.disks === null || !node.vm ? null : diskStatus(sources.disks.note),
+    disks: sources.disks === null || !node.vm ? null : diskStatus(sources.disks.note, sources.scrub()),
     bootWait: bootWaitStatus(sources, (index) => nodes[index]?.name ?? String(index), now),
     durability: engine.safety.state.inForce.durability,
     fabric: config.fabric,
@@ -201,9 +203,9 @@ export function publicState(state: GuestState): ReplicaStatus['guest']['state'] 
   return names[state.phase];
 }
 
-function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
+function diskStatus({ content, levelAt, equalAt }: DiskNote, scrub: ScrubStatus | null): DiskStatus {
   const time = (at: number): string | null => (at === 0 ? null : new Date(at).toISOString());
-  return { content, levelAt: time(levelAt), equalAt: time(equalAt) };
+  return { content, levelAt: time(levelAt), equalAt: time(equalAt), ...(scrub && { scrub }) };
 }
 
 function backupsStatus(

@@ -18,13 +18,13 @@ import type {
   Answer,
   EffectOf,
   OpenStep,
+  RequestScope,
   SessionEffect,
   SessionEvent,
   SessionRequest,
   TransferRecord,
   VerifyRecord,
 } from '../../transfer/types.js';
-import { damageOf } from '../../transfer/types.js';
 import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
 import { diskBatchProtocol, largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
@@ -154,19 +154,19 @@ export class SessionDriver implements SessionContext {
   }
 
   /** Requests a session with the peer. A session that is already running may satisfy the request. */
-  ask(peer: NodeId, cause: SessionRequest['cause'], from = 0): void {
-    this.step(this.cores.source, { type: 'request', now: this.ports.now(), peer, cause, from });
+  ask(peer: NodeId, cause: SessionRequest['cause'], scope: RequestScope = {}): void {
+    this.step(this.cores.source, { type: 'request', now: this.ports.now(), peer, cause, ...scope });
   }
 
   /**
    * Requests a resync, and waits for one that begins after this call. null: this replica is no longer the
    * source.
    */
-  async request(peer: NodeId, cause: Cause, from = 0): Promise<TransferRecord | null> {
+  async request(peer: NodeId, cause: Cause, scope: RequestScope = {}): Promise<TransferRecord | null> {
     const earlier = this.sessions.find((one) => one.peer === peer)?.session;
     const next = (): Promise<TransferRecord | null> => {
       const outcome = this.source.waiters.wait(peer);
-      this.ask(peer, cause, from);
+      this.ask(peer, cause, scope);
       return outcome;
     };
     const record = await next();
@@ -249,7 +249,6 @@ export class SessionDriver implements SessionContext {
     // Release the callers that wait for a resync: no other replica knows of their requests.
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
     const primary = facts.leads ? null : facts.primary;
-    const follows = primary !== null && primary !== this.options.core.self;
     this.followed = primary;
     // Choose the peers that no resync may overwrite. Before a leadership transfer, these are all running
     // guests. Otherwise a guest that may be hung (`quiet`) must not overwrite a responsive one. If a request
@@ -269,7 +268,6 @@ export class SessionDriver implements SessionContext {
       runs,
       spared,
       suspected,
-      follows,
       differing,
     });
     this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
@@ -432,7 +430,7 @@ export class SessionDriver implements SessionContext {
         if (queue.generations === null) return;
         return plane.transferLimitDisks(session, queue.generations.changedSince(effect.generation));
       case 'round':
-        return plane.transferRound(session, effect.round, effect.pages, effect.final, effect.from);
+        return plane.transferRound(session, effect.round, effect.pages, effect.final);
       case 'propose':
         return this.turns.ask(session);
       case 'close':
@@ -457,8 +455,6 @@ function answerOf(event: TransferPlaneEvent): Answer | null {
       return null;
     case 'transfer-round':
       return { ...event, type: 'round-done' };
-    case 'transfer-differing':
-      return { type: 'differing', damage: damageOf(event) };
     case 'transfer-verified':
       return { type: 'verified', findings: findingsOf(event.report) };
     default:

@@ -56,7 +56,7 @@ export class GuestStart {
     for (const { node, report } of others) {
       if (report?.phase !== 'running' || report.conditions.includes('passive')) continue;
       this.pending.add(node);
-      void transfer.request(node, 'mode', 0).then(() => this.pending.delete(node));
+      void transfer.request(node, 'mode').then(() => this.pending.delete(node));
     }
   }
 }

@@ -61,6 +61,8 @@ export class ResyncSourceSteps {
           session,
           extentsOfSlice(effect.slice, this.driver.options.core.sliceMiB, queue.generations?.extents ?? 0),
         );
+      case 'add-extents':
+        return plane.transferLimitDisks(session, effect.extents);
       case 'throttle':
         this.ports.log('info', 'the guest is throttled for a resync', { percent: effect.percent });
         return queue.enqueue((guest) => guest.throttle(effect.percent));

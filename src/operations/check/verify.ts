@@ -39,7 +39,7 @@ export async function verifyGuests(
   }
 }
 
-/** Repairs damage where a third replica shows which disk has it. Errors: VERIFY_REFUSED, those of checkDisks. */
+/** Repairs damage where it is known which disk has it. Errors: VERIFY_REFUSED, those of checkDisks. */
 export async function verifyDisks(
   directory: string,
   { node, onCompared }: Pick<VerifyParams, 'node'> & Pick<DiskCheckParams, 'onCompared'>,

@@ -90,6 +90,13 @@ export function verdictAdvice(sighting: Sighting, status: ReplicaStatus): Advice
   return combined(waitAdvice(sighting, status), repair(awaited) ?? run(sighting, 'status'));
 }
 
+/** For a scrub that is overdue, or has found damage on every server. */
+export function scrubAdvice(sighting: Sighting, status: ReplicaStatus): Advice {
+  const action = 'Check the data in the guest, and restore the affected files from a backup';
+  const isDamaged = (status.disks?.scrub?.lost.pages ?? 0) > 0;
+  return { ...runWith(sighting, leaderOf(status), 'verify', '--disks'), ...(isDamaged && { action }) };
+}
+
 /** `falcon boot` discards state, so it is named and is never the advised command. */
 function waitAdvice({ directory }: Sighting, { bootWait }: ReplicaStatus): Advice | null {
   if (bootWait === null) return null;

@@ -5,6 +5,7 @@ import { healthStateOf } from '../../api/admin/health.js';
 import { lastStartOrStop } from '../../api/admin/events.js';
 import type { HealthState } from '../../api/admin/health.js';
 import { verdictOf } from '../../api/admin/protection.js';
+import { hasScrubProblem } from '../../api/admin/scrub-status.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { weakSettingsOf } from '../../api/config/weak-settings.js';
 import { majorityOf } from '../../guest/protection.js';
@@ -19,10 +20,11 @@ import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
 import { absenceAdvice, exitErrorOf, ignoranceAdvice } from './absence-advice.js';
 import { checkNetwork, run, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
-import { lanAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
+import { lanAdvice, scrubAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
 import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
+import { scrubText } from './scrub-text.js';
 import { slowdownTexts } from './slowdown-text.js';
 import { failbackText, readStandby, standbyText } from './standby.js';
 import type { StandbyStatus } from './standby.js';
@@ -41,6 +43,8 @@ export interface Health {
   readonly servesOn?: string;
   /** What is wrong with the scheduled backups, also given in `reason`. Absent: nothing. */
   readonly backups?: string;
+  /** What is wrong with the scrub of the disks, also given in `reason`. Absent: nothing. */
+  readonly scrub?: string;
   /** The settings that switch a guarantee off, also given in `reason`. Absent: none. */
   readonly weakSettings?: readonly string[];
   /** The paths between members that are down, also given in `reason`. Absent: none. */
@@ -161,6 +165,8 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
   const backups = scheduleProblem(place.directory, rows, primary.schedule);
+  const scrub = scrubText(primary.disks?.scrub);
+  const scrubProblem = verdict.serving && hasScrubProblem(primary.disks?.scrub) ? scrub : null;
   const deadPaths = deadPathTexts(answered(rows));
   const unheard = answered(rows).flatMap(({ node, heardInsteadBy = [] }) =>
     heardInsteadBy.length > 0 ? [node] : [],
@@ -169,6 +175,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const advice =
     verdictAdvice(sighting, primary) ??
     (backups && { command: backups.remedy }) ??
+    (scrubProblem === null ? null : scrubAdvice(sighting, primary)) ??
     (unheard.length === 0 ? null : lanAdvice(listed(unheard))) ??
     (deadPaths.length === 0 ? null : checkNetwork(place, pathAction)) ??
     slowdownAdvice(sighting, 'STORAGE_SLOW') ??
@@ -196,12 +203,14 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
       queuedText(primary),
       elections,
       backups?.text ?? verificationText(primary.schedule),
+      scrub,
     ]
       .filter((part) => part != null)
       .join('; '),
     ...advised(advice),
     ...(verdict.serving && { servesOn: leaderOf(primary) }),
     ...(backups && { backups: backups.text }),
+    ...(scrubProblem !== null && { scrub: scrubProblem }),
     ...(deadPaths.length > 0 && { deadPaths }),
     ...(weakSettings.length > 0 && { weakSettings }),
   };

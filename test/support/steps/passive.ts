@@ -1,7 +1,9 @@
 /** Steps for a VM with a disk and two passive backups. */
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { withHosts } from '../../../src/hosts/open-cluster.js';
+import { mebibyte } from '../../../src/lib/disks.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import { run } from '../network.js';
@@ -66,6 +68,20 @@ export const writeBurst: Step = async (t, { cluster }) => {
   t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
   t.equal(Number(await redisCli(cluster, 'BITCOUNT', 'large')), 8 * 40 * 2 ** 20 + 4);
   await redisCli(cluster, 'DEL', 'large');
+};
+
+/** After `dailyOperations`, which has added the place to the disk. The guest's file system does not reach it. */
+export const rotIsRepaired: Step = async (t, { cluster }) => {
+  const { node } = await withPassive(cluster, 2);
+  const byte = 300 * mebibyte + 8192;
+  await using image = await open(join(cluster.directory, node, 'disks/disk0.raw'), 'r+');
+  await image.write('rotten', byte);
+  const ran = await falcon('verify', cluster.directory, '--disks');
+  t.match(ran, { status: 0, out: new RegExp(`at byte ${byte}\\n[^]*the disks of ${node} are repaired`) });
+  t.same((await image.read(Buffer.alloc(6), 0, 6, byte)).buffer, Buffer.alloc(6));
+  await withPassive(cluster, 2);
+  t.match((await falcon('health', cluster.directory)).out, /^PROTECTED: .*the disks were last scrubbed/);
+  t.match((await falcon('events', cluster.directory)).out, `they were damaged: disk0 at byte ${byte}`);
 };
 
 export const dailyOperations: Step = async (t, { cluster }) => {
