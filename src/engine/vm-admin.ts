@@ -78,6 +78,11 @@ export class VmAdmin {
     };
   }
 
+  /** As DiskRecord has it. */
+  get disksCopiedAt(): number {
+    return this.parts.disks?.copiedAt ?? 0;
+  }
+
   /** The members whose resyncs are queued behind those of other VMs. */
   get queuedMembers(): NodeId[] {
     return this.parts.backups.queued(this.parts.roster.survey(), this.ports.plane.progress());
@@ -125,8 +130,8 @@ export class VmAdmin {
     return this.parts.disks?.isOnMajority(member) ?? true;
   }
 
-  disksFoundEqual(): void {
-    this.parts.disks?.foundEqual();
+  disksFoundEqual(at?: number): void {
+    this.parts.disks?.foundEqual(at);
   }
 
   private get view(): View {

@@ -52,7 +52,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   DESTROY_REFUSED:
     'Nothing was removed. Remove the obstacle that the detail names, and run `falcon destroy` again.',
   DISKS_DAMAGED:
-    'Check the data in the guest, and restore the affected files from a backup. Then run `falcon verify --disks`, which clears the finding.',
+    'Check the data in the guest, and restore the affected files from a backup. `falcon verify --disks` reports each place once, and then accepts its data.',
   DISKS_DIFFER:
     'To find out which replica is right, look for I/O errors on each host, and verify the data in the guest with each as primary. ' +
     'Make that one the primary with `falcon transfer-leader`, then run `falcon sync --whole` for each other one.',

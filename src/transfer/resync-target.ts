@@ -26,7 +26,7 @@ type Phase = 'preparing' | 'filling' | 'interrupted' | 'applying' | 'loading';
 type Host = SessionHost & { readonly setting: Pick<TargetSetting, 'reserving'> };
 
 export type TargetStatus = Readonly<
-  Pick<ResyncTarget, 'id' | 'peer' | 'phase' | 'offer' | 'initial' | 'based' | 'generation'>
+  Pick<ResyncTarget, 'id' | 'peer' | 'phase' | 'offer' | 'initial' | 'based' | 'generation' | 'epoch'>
 >;
 
 export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
@@ -38,7 +38,7 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
    */
   based = false;
   generation: number | undefined;
-  private epoch: number | undefined;
+  epoch: number | undefined;
   /** The guest from before the session is still unmodified. */
   private intact: boolean;
   /** This is an initial sync: the replica had no guest. */

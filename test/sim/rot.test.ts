@@ -1,13 +1,19 @@
 /** A scrub finds silent corruption on either server, during writes and failovers. */
+import { rmSync } from 'node:fs';
 import t from 'tap';
+import type { Test } from 'tap';
 
+import { noteComparison } from '../../src/daemon/archive/chains.js';
 import { Comparison } from '../../src/daemon/scrub/comparison.js';
 import { DiskGenerations } from '../../src/guest/generations.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
+import { Drill } from './drill.js';
 import { exchange } from './exchange.js';
+import { overwrite, scrubNow, scrubSound } from './rot.js';
 import type { RotEpisode } from './rot.js';
 import { deployment } from './settings.js';
-import type { WorldOptions } from './world.js';
+import type { SimNode, WorldOptions } from './world.js';
 
 const known = { isBusy: false, isKnown: true, upset: 'nothing', mustRepair: true } as const;
 const active = { backups: 'active' } as const;
@@ -44,4 +50,65 @@ void t.test('planted faults are caught', async (t) => {
   );
   t.teardown(exchange(Comparison.prototype, 'examine', () => () => Promise.resolve([])));
   await t.rejects(runDrill(scriptedPlan(4, [{ rot: cases[4]![1] }], deployment)), /counts as protected/);
+});
+
+async function scrubbedVm(t: Test, layout: Partial<WorldOptions>): Promise<Drill> {
+  const drill = new Drill(scriptedPlan(1, [], layout).world);
+  t.teardown(() => drill.world.close());
+  drill.ledger.quiet = true;
+  await drill.until('the VM does not boot', () => drill.tolerated > 0);
+  await drill.recover();
+  drill.judge.expectProtection(null);
+  drill.judge.expectIncremental(null);
+  await scrubSound(drill);
+  drill.world.hasRot = true;
+  return drill;
+}
+
+const damage = (node: SimNode): void => overwrite(node, 8192, Buffer.from('rot'));
+
+void t.test("a primary without digests uses the backup's", async (t) => {
+  const drill = await scrubbedVm(t, deployment);
+  rmSync(`${(await drill.primary()).storage!.places[0]!.beside}.digests`);
+  const [backup] = drill.backups;
+  damage(backup!);
+  t.strictSame((await scrubNow(drill)).repaired, [backup!.id]);
+});
+
+void t.test('damage on every server stays reported until an operator has seen it', async (t) => {
+  const drill = await scrubbedVm(t, deployment);
+  const { scrub } = (await drill.primary()).scrub!;
+  drill.hosts.forEach(damage);
+  for (const number of [2, 3]) {
+    drill.world.skippedMs += bounds.scrubEveryMs;
+    await drill.until(
+      'no scrub ends',
+      () => scrub.state.pass!.number === number && scrub.state.pass!.endedAt !== null,
+    );
+    t.equal(scrub.state.lost.pages, 1);
+  }
+  t.equal((await scrubNow(drill)).lost.pages, 1);
+  t.equal(scrub.state.lost.pages, 0);
+  await scrubSound(drill);
+});
+
+void t.test('a pass from before a difference does not clear it', async (t) => {
+  const drill = await scrubbedVm(t, deployment);
+  const primary = await drill.primary();
+  const { scrub } = primary.scrub!;
+  scrub.request([drill.backups[0]!.id]);
+  await drill.answer('the finding', noteComparison(primary.engine!, drill.backups[0]!.id, 'different'));
+  await drill.until('no scrub ends', () => scrub.state.pass!.endedAt !== null);
+  t.equal(drill.tolerated, 0);
+  await scrubSound(drill);
+  t.equal(drill.tolerated, 1);
+});
+
+void t.test("an operator's pass that hangs continues in the background", async (t) => {
+  const drill = await scrubbedVm(t, deployment);
+  const { scrub } = (await drill.primary()).scrub!;
+  t.teardown(exchange(bounds, 'scrubAwaitedMs', () => 300));
+  drill.backups[0]!.scrub!.scrub.ports.files.open = () => new Promise(() => undefined);
+  scrub.request([drill.backups[0]!.id]);
+  t.ok(await drill.pass(2000, () => !scrub.state.pass!.isRequested));
 });

@@ -55,7 +55,7 @@ export async function scrubSound(drill: Drill): Promise<void> {
 }
 
 /** As the medium does it, so the file's time stays. */
-function overwrite({ storage }: SimNode, at: number, bytes: Uint8Array): void {
+export function overwrite({ storage }: SimNode, at: number, bytes: Uint8Array): void {
   const { atimeMs, mtimeMs } = statSync(storage!.imagePath);
   writeAt(storage!.imagePath, at, bytes);
   utimesSync(storage!.imagePath, atimeMs / 1000, mtimeMs / 1000);

@@ -27,12 +27,13 @@ const day = 24 * 3_600_000;
 const filled = [0, 100 * day, 100 * day + 60_000];
 
 /** A letter for each page of each member; `?` cannot be read. */
-function damaged(contents: string[], equalAt = filled, recorded = ''): number[] | null {
+function damaged(contents: string[], equalAt = filled, recorded = '', copiedAt = equalAt): number[] | null {
   const copies = contents.map((content, node) => ({
     node,
     pages: content.split('').map((page) => (page === '?' ? unreadable : page)),
     isAsRecorded: content === recorded,
     equalAt: equalAt[node]!,
+    copiedAt: copiedAt[node]!,
   }));
   return damagedAmong(copies, [...copies[0]!.pages.keys()]);
 }
@@ -61,6 +62,7 @@ void t.test('one that was filled from another since tells nothing', (t) => {
   const refilled = filled.with(2, 200 * day);
   t.same(damaged(['a', 'x', 'a'], refilled), null, 'the third may have the damage from the first');
   t.same(damaged(['a', 'a', 'x'], refilled), [2]);
+  t.same(damaged(['a', 'x', 'a'], filled, '', refilled), null, 'an incremental resync counts too');
   t.same(damaged(['x', 'a', 'a'], refilled), null, 'or from the second, when that one led');
   t.same(damaged(['a', 'x', 'a'], Array<number>(3).fill(300 * day)), [1], 'until all were found equal');
   t.end();
@@ -112,9 +114,9 @@ void t.test('an image is read by pages, and its holes are skipped', async (t) =>
 
 void t.test('a pass is due after an hour and then every four weeks, and health tells', (t) => {
   const lost = { pages: 0, first: [] };
-  const fresh = { since: day, complete: null, pass: null };
+  const fresh = { since: day, complete: null, lost, pass: null };
   t.same([dueForMs(fresh, day) < 0, dueForMs(fresh, 2 * day) < 0], [true, false]);
-  const later = { ...fresh, complete: { startedAt: 100 * day, endedAt: 101 * day, lost } };
+  const later = { ...fresh, complete: { startedAt: 100 * day, endedAt: 101 * day } };
   t.same(
     [127, 128, 0].map((days) => dueForMs(later, days * day) >= 0),
     [false, true, true],

@@ -35,7 +35,7 @@ export interface ScrubStatus {
   readonly overdue: boolean;
   /** On the primary: the servers that a pass is waiting for. */
   readonly waitsFor: readonly string[];
-  /** What that last pass has found damaged on all of them. */
+  /** What a background pass has found damaged on all of them, until `falcon verify --disks` has reported it. */
   readonly lost: DiskPages;
   /** The running pass, or else the last; null: none has begun. */
   readonly pass: ScrubPassStatus | null;

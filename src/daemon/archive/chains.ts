@@ -47,10 +47,10 @@ export function noteComparison(
   return endArchiveChains(engine, (known) => afterComparison(known, comparison, serversOf(survey)));
 }
 
-/** A check has found the disks of all members equal. Errors: those of endArchiveChains. */
-export async function noteDisksEqual(engine: ReplicaEngine): Promise<void> {
+/** A check that began `at` has found the disks of all members equal. Errors: those of endArchiveChains. */
+export async function noteDisksEqual(engine: ReplicaEngine, at?: number): Promise<void> {
   const { record, admin } = engine.vm;
-  admin.disksFoundEqual();
+  admin.disksFoundEqual(at);
   if (engine.role === 'primary' && record.current.schedule?.disksDiffer === true)
     await endArchiveChains(engine, () => noDifferences);
 }

@@ -6,15 +6,14 @@ import type { NodeId } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
 import type { DiskGenerations } from '../../guest/generations.js';
 import { bounds } from '../../lib/bounds.js';
-import { messageOf } from '../../lib/errors.js';
-import { inEngine } from '../../lib/side-job.js';
 import { unreadable } from '../../ports/scrub-files.js';
 import type { Branch } from '../../wire/disk-history.js';
-import { extentDigest, recordBytes, recordedDigest, recordOf, splitDigests } from './digests.js';
+import { extentDigest, recordBytes, recordedDigest, recordOf, splitDigests, voidRecord } from './digests.js';
 import type { ScrubLink } from './link.js';
 import type { Answer, Question } from './mail.js';
-import { Interrupted, locate } from './ports.js';
+import { Interrupted, locate, whileChecked } from './ports.js';
 import type { ScrubPorts } from './ports.js';
+import { readRecords, storeRecords } from './records.js';
 import type { Copy } from './verdict.js';
 
 export interface ComparisonOptions {
@@ -24,6 +23,7 @@ export interface ComparisonOptions {
   readonly restMs: number;
   /** Throws Interrupted once the result would be of no use. */
   readonly check: () => void;
+  readonly onProgress: () => void;
 }
 
 export interface Finding {
@@ -63,7 +63,7 @@ export class Comparison {
   /** Gives the guest's writes so far a generation, and returns the lineage. */
   async mark(): Promise<readonly Branch[]> {
     const { marks } = this.ports.engine.vm.admin;
-    const lineage = await inEngine(() => marks.mark(true)).catch(() => null);
+    const lineage = await this.awaitEngine(() => marks.mark(true).catch(() => null));
     this.check();
     if (lineage === null) throw new Interrupted();
     return lineage;
@@ -76,27 +76,30 @@ export class Comparison {
     const count = Math.min(bounds.scrubBatchExtents, locate(this.ports.disks(), sizes, first).left);
     const answers = await this.ask({ first, count, byPage: false, lineage: [] });
     const [own = [], ...others] = answers.map(({ digests }) => splitDigests(digests));
-    const records = await this.records(first, count);
+    const isStamped = await this.stampReadWrites(answers, lineage);
+    const stored = await readRecords(this.ports, { sizes, first, count });
+    const records = new Uint8Array(stored.length);
     const suspects: number[] = [];
     for (const [at, digest] of own.entries()) {
-      const record = records.subarray(at * recordBytes, (at + 1) * recordBytes);
+      const record = stored.subarray(at * recordBytes, (at + 1) * recordBytes);
       const recorded = recordedDigest(record, generations.stampOf(first + at), generations.lineage) ?? digest;
       if (digest === unreadable || digest !== recorded || others.some((one) => one[at] !== digest))
         suspects.push(first + at);
-      else record.set(this.recordFor(first + at, digest, lineage, answers) ?? record);
+      else records.set(this.recordFor(first + at, digest, lineage, answers) ?? [], at * recordBytes);
     }
-    await this.store(first, records);
+    if (isStamped) await this.store(first, records);
     return { count, suspects };
   }
 
   /** Reads the extents again and again, until each is found to be intact or damaged. */
   async examine(extents: readonly number[]): Promise<Finding[]> {
-    const { generations, check } = this.options;
+    const { generations, restMs, check } = this.options;
     const open = new Map<number, Suspicion | null>(extents.map((extent) => [extent, null]));
     const findings: Finding[] = [];
     for (let read = 0; open.size > 0; read++) {
       const isExact = read >= firstExactRead;
-      if (read > firstExactRead) await this.ports.sleep(bounds.scrubRereadMs);
+      if (read > firstExactRead)
+        await this.ports.sleep(restMs > 0 ? bounds.scrubLookMs : bounds.scrubRereadMs);
       const lineage = isExact ? await this.mark() : generations.lineage;
       if (read > 0) await this.replicateWrites();
       const readings = new Map<number, Answer[]>();
@@ -111,7 +114,7 @@ export class Comparison {
         const generation = lineage.at(-1)?.[2] ?? 0;
         const isQuiet =
           isCollected && generations.stampOf(extent) <= generation && answers.every((one) => one.isUnchanged);
-        const { copies, hasChanged } = await this.copiesOf(extent, answers);
+        const { copies, hasChanged } = this.copiesOf(extent, answers);
         const suspicion = this.narrow(extent, copies, isQuiet ? null : open.get(extent)!, generation);
         const { pages } = suspicion;
         const isIntact = pages.length === 0 && !hasChanged;
@@ -119,7 +122,8 @@ export class Comparison {
         if (!isIntact && !isQuiet && read < bounds.scrubReadsMax) continue;
         open.delete(extent);
         if (!isIntact) findings.push({ extent, copies, pages });
-        if (!isIntact || differingPages(copies).length > 0) continue;
+        const isStamped = isCollected || answers.some(({ isPassive }) => isPassive);
+        if (!isIntact || !isStamped || differingPages(copies).length > 0) continue;
         const record = this.recordFor(extent, extentDigest(answers[0]!.digests), lineage, answers);
         if (record !== null) await this.store(extent, record);
       }
@@ -129,7 +133,7 @@ export class Comparison {
 
   /** Removes the extent's stored digest, so that the next pass accepts what it contains now. */
   forget(extent: number): Promise<void> {
-    return this.store(extent, new Uint8Array(recordBytes));
+    return this.store(extent, voidRecord);
   }
 
   /** A page that was once found equal, or that the guest has rewritten, is not damaged. */
@@ -146,16 +150,16 @@ export class Comparison {
     return { ...known, pages: known.pages.filter((page) => pages.includes(page) && !isRewritten(page)) };
   }
 
-  private async copiesOf(
-    extent: number,
-    answers: readonly Answer[],
-  ): Promise<{ copies: Copy[]; hasChanged: boolean }> {
+  /** Any member's record will do: a host that has replaced another has none. */
+  private copiesOf(extent: number, answers: readonly Answer[]): { copies: Copy[]; hasChanged: boolean } {
     const { generations, members } = this.options;
-    const record = await this.records(extent, 1);
-    const recorded = recordedDigest(record, generations.stampOf(extent), generations.lineage);
-    const copies = answers.map(({ digests, equalAt }, at) => {
+    const recorded =
+      answers
+        .map(({ record }) => recordedDigest(record, generations.stampOf(extent), generations.lineage))
+        .find((digest) => digest !== null) ?? null;
+    const copies = answers.map(({ digests, equalAt, copiedAt }, at) => {
       const isAsRecorded = extentDigest(digests) === recorded;
-      return { node: members[at]!, pages: splitDigests(digests), isAsRecorded, equalAt };
+      return { node: members[at]!, pages: splitDigests(digests), isAsRecorded, equalAt, copiedAt };
     });
     return { copies, hasChanged: recorded !== null && !copies[0]!.isAsRecorded };
   }
@@ -163,24 +167,43 @@ export class Comparison {
   /** Resolves once every member has the writes that the guest has completed so far. */
   private async replicateWrites(): Promise<void> {
     const { vm } = this.ports.engine;
-    const isDone = await inEngine(() => vm.afterInput());
+    const isDone = await this.awaitEngine(() => vm.afterInput());
     this.check();
     if (!isDone || this.options.members.some((node) => vm.lacksInput(node))) throw new Interrupted();
     this.barrier = this.link.newId();
   }
 
+  /**
+   * Returns whether the stamps have every write that all members have read. Otherwise a digest could be stored under a generation
+   * that lacks a write, and would count again after a revert to that generation.
+   */
+  private async stampReadWrites(answers: readonly Answer[], lineage: readonly Branch[]): Promise<boolean> {
+    return answers.some(({ isPassive }) => isPassive) || (await this.collect(lineage));
+  }
+
+  private awaitEngine<T>(work: () => Promise<T>): Promise<T> {
+    return whileChecked(this.ports, this.options.check, work);
+  }
+
   /** Returns whether the stamps have every write since the last generation of `lineage`. */
   private async collect(lineage: readonly Branch[]): Promise<boolean> {
-    const generation = lineage.at(-1)![2];
+    const generation = lineage.at(-1)?.[2];
+    if (generation === undefined) return false;
     const { marks } = this.ports.engine.vm.admin;
-    const history = await inEngine(() => marks.history(generation)).catch(() => null);
+    const history = await this.awaitEngine(() => marks.history(generation).catch(() => null));
     return history !== null && commonGeneration(history.lineage, lineage) === generation;
   }
 
-  private ask(question: Pick<Question, 'first' | 'count' | 'byPage' | 'lineage'>): Promise<Answer[]> {
-    const { members, generations, restMs, check } = this.options;
+  private async ask(question: Pick<Question, 'first' | 'count' | 'byPage' | 'lineage'>): Promise<Answer[]> {
+    const { members, generations, restMs, check, onProgress } = this.options;
     const { barrier } = this;
-    return this.link.ask(members, { ...question, sizes: generations.sizes, restMs, barrier }, check);
+    const answers = await this.link.ask(
+      members,
+      { ...question, sizes: generations.sizes, restMs, barrier },
+      check,
+    );
+    onProgress();
+    return answers;
   }
 
   private recordFor(
@@ -191,13 +214,6 @@ export class Comparison {
   ): Uint8Array | null {
     const shared = Math.min(...answers.map((answer) => commonGeneration(lineage, answer.lineage)));
     return recordOf(digest, this.options.generations.stampOf(extent), lineage, shared);
-  }
-
-  /** Without its records, a scrub still compares the members. */
-  private records(first: number, count: number): Promise<Uint8Array> {
-    const { disk, at } = locate(this.ports.disks(), this.options.generations.sizes, first);
-    const bytes = count * recordBytes;
-    return this.ports.files.readDigests(disk, at * recordBytes, bytes).catch(() => new Uint8Array(bytes));
   }
 
   private async store(first: number, records: Uint8Array): Promise<void> {
@@ -211,19 +227,6 @@ export class Comparison {
     check();
     for (const peer of members.slice(1)) this.link.send(peer, message);
     await storeRecords(this.ports, message);
-  }
-}
-
-export async function storeRecords(
-  { files, disks, warn }: ScrubPorts,
-  { sizes, first, records }: { sizes: readonly number[]; first: number; records: Uint8Array },
-): Promise<void> {
-  try {
-    const { disk, at } = locate(disks(), sizes, first);
-    await files.writeDigests(disk, at * recordBytes, records);
-  } catch (error) {
-    // Once for each pass.
-    if (first === 0) warn(`the scrub cannot store its digests: ${messageOf(error)}`);
   }
 }
 

@@ -8,6 +8,9 @@ import type { Branch } from '../../wire/disk-history.js';
 /** The id of a branch and a generation on it, as little-endian doubles, and the digest. It divides a sector, so none is torn. */
 export const recordBytes = 16 + digestBytes;
 
+/** Generation 0 is in no lineage. */
+export const voidRecord = new Uint8Array(recordBytes).fill(1, 16);
+
 const unreadableBytes = Buffer.from(unreadable, 'hex');
 
 /** In hexadecimal. */

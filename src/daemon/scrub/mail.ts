@@ -31,14 +31,20 @@ const answer = z.object({
   lineage,
   /** The member's own guest has not written the first extent. */
   isUnchanged: z.boolean(),
-  /** As in its disk note. */
+  /** Its images have only writes that checkpoints have reported to the primary. */
+  isPassive: z.boolean(),
+  /** With `byPage`: the record that it has stored for the extent. */
+  record: bytes,
+  /** As in verdict.ts. */
   equalAt: count,
+  copiedAt: count,
 });
 
 const message = z.discriminatedUnion('type', [
   z.object({ type: z.literal('question'), id: count, question }),
   /** null: the member cannot read its disks now. */
   z.object({ type: z.literal('answer'), id: count, answer: answer.nullable() }),
+  /** Records of zeros leave the stored ones as they are. */
   z.object({ type: z.literal('digests'), sizes: z.array(count).readonly(), first: count, records: bytes }),
   z.object({ type: z.literal('state'), state: stateSchema }),
 ]);

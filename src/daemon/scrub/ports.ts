@@ -1,7 +1,9 @@
 /** What the parts of the scrub need of their replica. */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
+import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
+import { inEngine } from '../../lib/side-job.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import type { ScrubFiles } from '../../ports/scrub-files.js';
 
@@ -44,4 +46,18 @@ export function locate(
     at -= size;
   }
   throw new Interrupted('the disks have changed');
+}
+
+/** Waits for the engine, which may not answer for as long as a member is away. `check` throws to end the wait. */
+export async function whileChecked<T>(
+  { sleep }: ScrubPorts,
+  check: () => void,
+  work: () => Promise<T>,
+): Promise<T> {
+  const answer = inEngine(work).then((result) => ({ result }));
+  for (;;) {
+    const first = await Promise.race([answer, sleep(bounds.scrubRepeatMs)]);
+    if (first !== undefined) return first.result;
+    check();
+  }
 }

@@ -10,6 +10,7 @@ import { extentDigest } from './digests.js';
 import type { Answer, Question } from './mail.js';
 import { Interrupted, locate } from './ports.js';
 import type { ScrubPorts } from './ports.js';
+import { readRecords } from './records.js';
 
 const holeDigest = extentDigest(new Uint8Array((mebibyte / bounds.guestPageBytes) * digestBytes));
 
@@ -45,15 +46,21 @@ export class ScrubReader {
   }
 
   private async answer(question: Question): Promise<Answer> {
-    const { admin } = this.ports.engine.vm;
+    const { admin, guest, sessions } = this.ports.engine.vm;
     const before = this.source();
     if (question.barrier !== this.barrier) await this.awaitImages(question);
     const digests = await this.digests(question);
-    const isUnchanged =
-      question.lineage.length > 0 && (await this.isUnchanged(question)) && before === this.source();
+    const { sizes, first, byPage, lineage } = question;
+    const record = byPage ? await readRecords(this.ports, { sizes, first, count: 1 }) : new Uint8Array();
+    const isUnchanged = lineage.length > 0 && (await this.isUnchanged(question));
     this.check(question);
+    const isSteady = before === this.source();
     const equalAt = admin.status.diskNote?.equalAt ?? 0;
-    return { digests, lineage: admin.generations?.lineage ?? [], isUnchanged, equalAt };
+    return {
+      ...{ digests, record, lineage: admin.generations?.lineage ?? [], isUnchanged: isSteady && isUnchanged },
+      ...{ isPassive: isSteady && guest.has('passive') && !guest.isRepaired && sessions.receiving === null },
+      ...{ equalAt, copiedAt: Math.max(equalAt, admin.disksCopiedAt) },
+    };
   }
 
   private check(question: Question): void {

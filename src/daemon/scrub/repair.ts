@@ -6,7 +6,7 @@ import { listed } from '../../lib/names.js';
 import { inEngine } from '../../lib/side-job.js';
 import { endArchiveChains, noteComparison } from '../archive/chains.js';
 import type { Finding } from './comparison.js';
-import { Interrupted, locate } from './ports.js';
+import { Interrupted, locate, whileChecked } from './ports.js';
 import type { ScrubPorts } from './ports.js';
 import { withDifference, withPlaces } from './state.js';
 import type { Pass, Places } from './state.js';
@@ -36,7 +36,12 @@ export class Repairs {
    * Returns the pass, with the extents that have to be examined again as its suspects. `keep` gets it before any repair, which
    * may end this member's leadership.
    */
-  async act(before: Pass, findings: readonly Finding[], keep: (pass: Pass) => Promise<void>): Promise<Pass> {
+  async act(
+    before: Pass,
+    findings: readonly Finding[],
+    check: () => void,
+    keep: (pass: Pass) => Promise<void>,
+  ): Promise<Pass> {
     const { self, engine } = this.ports;
     if (findings.length > 0) await recorded(() => endArchiveChains(engine));
     let pass = before;
@@ -51,23 +56,19 @@ export class Repairs {
     pass = { ...pass, suspects: damage.map(({ extent }) => extent) };
     await keep(pass);
     const ofBackups = damage.filter(({ damaged }) => !damaged.includes(self));
-    if (ofBackups.length > 0) return this.repair(pass, ofBackups);
+    if (ofBackups.length > 0) return this.repair(pass, ofBackups, check);
     if (damage.length === 0) this.failures = 0;
     else if (!(await this.handOver(pass, damage[0]!))) await this.failed(pass);
     return pass;
   }
 
-  private async repair(pass: Pass, damage: readonly Damage[]): Promise<Pass> {
+  private async repair(pass: Pass, damage: readonly Damage[], check: () => void): Promise<Pass> {
     const { self, engine, nameOf, report } = this.ports;
     const nodes = new Set(damage.flatMap(({ damaged }) => damaged));
     for (const node of nodes) {
       const own = damage.filter(({ damaged }) => damaged.includes(node));
-      const record = await inEngine(() =>
-        engine.vm.repairExtents(
-          node,
-          own.map(({ extent }) => extent),
-        ),
-      );
+      const extents = own.map(({ extent }) => extent);
+      const record = await whileChecked(this.ports, check, () => engine.vm.repairExtents(node, extents));
       if (record?.ok !== true || record.cause !== 'checked') return this.failed(pass);
       const detail = `the disks of ${nameOf(node)} are repaired from ${nameOf(self)}'s`;
       report({ detail, reason: `they were damaged: ${this.where(pass, own)}`, isDamage: true });

@@ -10,13 +10,14 @@ import { listed } from '../../lib/names.js';
 import { inEngine } from '../../lib/side-job.js';
 import { scrubProtocol } from '../../wire/engine-mail.js';
 import { noteComparison, noteDisksEqual } from '../archive/chains.js';
-import { Comparison, storeRecords } from './comparison.js';
+import { Comparison } from './comparison.js';
 import { ScrubLink } from './link.js';
 import { decodeScrubMail } from './mail.js';
 import { Interrupted } from './ports.js';
 import type { ScrubPorts } from './ports.js';
+import { storeRecords } from './records.js';
 import { recorded, Repairs } from './repair.js';
-import { differenceOf, dueForMs, nextPass } from './state.js';
+import { differenceOf, dueForMs, nextPass, noPlaces } from './state.js';
 import type { Pass, ScrubState } from './state.js';
 import { StateStore } from './state-store.js';
 
@@ -35,6 +36,8 @@ export class Scrub {
   private readonly store: StateStore;
   private drive: Drive | null = null;
   private runs = 0;
+  /** The view and the reachable servers when this primary last sent its state unasked. */
+  private informed = '';
   private wake: () => void = () => undefined;
 
   constructor(ports: ScrubPorts) {
@@ -110,7 +113,7 @@ export class Scrub {
     const { complete, pass } = message.state;
     const isNew = complete !== null && complete.endedAt !== this.state.complete?.endedAt;
     if (isNew && pass?.endedAt === complete.endedAt && isClean(pass))
-      inEngine(() => engine.vm.admin.disksFoundEqual());
+      inEngine(() => engine.vm.admin.disksFoundEqual(pass.startedAt));
     this.store.set(message.state);
     // This member may be the next primary, for which the operator then waits.
     if (pass?.isRequested === true) this.wake();
@@ -125,6 +128,7 @@ export class Scrub {
       startedAt: this.ports.date(),
       members,
       isRequested,
+      mayClear: this.ports.engine.vm.verdict()?.disksDiffer !== undefined,
       sizes: this.sizes,
     });
     this.publish({ ...this.state, pass });
@@ -137,6 +141,14 @@ export class Scrub {
     for (const peer of this.servers)
       if (peer !== self && speaks(peer) >= scrubProtocol && engine.vm.roster.isReachable(peer))
         this.link.send(peer, { type: 'state', state });
+  }
+
+  /** A server that was away would continue an old pass once it leads. */
+  private informServers(): void {
+    const { core, vm } = this.ports.engine;
+    const now = [core.status.view, ...this.servers.filter((node) => vm.roster.isReachable(node))].join();
+    if (now !== this.informed && this.state.pass !== null) this.publish(this.state);
+    this.informed = now;
   }
 
   /** null: none runs, and none can begin. */
@@ -154,8 +166,10 @@ export class Scrub {
   private async step(run: number): Promise<boolean> {
     const { engine, self, now } = this.ports;
     const { generations } = engine.vm.admin;
-    const pass = engine.role === 'primary' ? this.runningPass() : null;
-    if (pass === null || generations === null) return false;
+    if (engine.role !== 'primary' || generations === null) return false;
+    this.informServers();
+    const pass = this.runningPass();
+    if (pass === null) return false;
     const { view } = engine.core.status;
     const key = `${view} ${pass.number}`;
     if (this.drive?.key !== key)
@@ -173,8 +187,8 @@ export class Scrub {
       drive.progressAt = now();
       return true;
     };
-    if (pass.isRequested && now() - drive.progressAt > bounds.scrubAwaitedMs)
-      return update({ ...pass, isRequested: false });
+    const isStalled = (): boolean => pass.isRequested && now() - drive.progressAt > bounds.scrubAwaitedMs;
+    if (isStalled()) return update({ ...pass, isRequested: false });
     if (pass.sizes.join() !== this.sizes.join())
       return update({ ...pass, sizes: this.sizes, position: 0, suspects: [], differences: [] });
     if (generations.lineage.length === 0 || this.unready(members).length > 0) return false;
@@ -182,13 +196,15 @@ export class Scrub {
       const isSame = run === this.runs && this.state.pass?.number === pass.number;
       const leads = engine.role === 'primary' && engine.core.status.view === view;
       const areThere = members.every((node) => node === self || engine.vm.roster.isReachable(node));
-      if (!isSame || !leads || !areThere || pass.sizes.join() !== this.sizes.join()) throw new Interrupted();
+      if (!isSame || !leads || !areThere || isStalled() || pass.sizes.join() !== this.sizes.join())
+        throw new Interrupted();
     };
     const comparison = new Comparison(this.ports, this.link, {
       members,
       generations,
       restMs: restMsOf(pass),
       check,
+      onProgress: () => (drive.progressAt = now()),
     });
     const next = await this.advance(pass, drive, comparison, members);
     check();
@@ -212,11 +228,15 @@ export class Scrub {
       const findings = await comparison.examine(suspects);
       // A member whose whole volume has failed is replaced by other means.
       if (this.unready(members).length > 0) throw new Interrupted();
-      const next = await drive.repairs.act(pass, findings, async (known) => {
+      const keep = async (known: Pass): Promise<void> => {
         comparison.check();
-        this.publish({ ...this.state, pass: known });
-        for (const { extent, pages } of findings) if (pages.length === 0) await comparison.forget(extent);
-      });
+        const lost = pass.isRequested || known.lost.pages === 0 ? this.state.lost : known.lost;
+        this.publish({ ...this.state, lost, pass: known });
+        // An operator now learns of it, so the next pass accepts the data as it is.
+        if (pass.isRequested)
+          for (const { extent, pages } of findings) if (pages.length === 0) await comparison.forget(extent);
+      };
+      const next = await drive.repairs.act(pass, findings, () => comparison.check(), keep);
       drive.examinedAt = next.suspects.length > 0 ? -Infinity : now();
       return next;
     }
@@ -228,19 +248,20 @@ export class Scrub {
   }
 
   private async finish(pass: Pass, members: readonly NodeId[]): Promise<void> {
-    const { engine, date, report } = this.ports;
+    const { self, engine, date, report } = this.ports;
     const isComplete = this.servers.every((node) => pass.members.includes(node));
     const differing = engine.vm.verdict()?.disksDiffer ?? [];
-    if (isComplete && isClean(pass)) await recorded(() => noteDisksEqual(engine));
-    else
+    const { startedAt, lost, mayClear } = pass;
+    if (isComplete && isClean(pass) && (mayClear || differing.length === 0))
+      await recorded(() => noteDisksEqual(engine, startedAt));
+    else if (mayClear && pass.members.includes(self))
       for (const node of members.filter((one) => differing.includes(one)))
-        if (pass.members.includes(members[0]!) && differenceOf(pass, members[0]!, node)?.isOpen !== true)
+        if (differenceOf(pass, self, node)?.isOpen !== true)
           await recorded(() => noteComparison(engine, node, 'equal'));
     if (this.state.pass?.number !== pass.number) return;
-    const { startedAt, lost } = pass;
     const endedAt = date();
-    const complete = isComplete ? { startedAt, endedAt, lost } : this.state.complete;
-    this.publish({ ...this.state, complete, pass: { ...pass, endedAt } });
+    const ofAll = { complete: { startedAt, endedAt }, lost: pass.isRequested ? noPlaces : lost };
+    this.publish({ ...this.state, ...(isComplete && ofAll), pass: { ...pass, endedAt } });
     const found = pass.differences.length + lost.pages > 0 ? 'it has found damage' : 'the disks are equal';
     report({
       detail: `scrub of ${listed(members.map(this.ports.nameOf))} completed`,

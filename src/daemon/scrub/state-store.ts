@@ -2,7 +2,7 @@
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { ScrubPorts } from './ports.js';
-import { stateSchema } from './state.js';
+import { noPlaces, stateSchema } from './state.js';
 import type { ScrubState } from './state.js';
 
 type StorePorts = Pick<ScrubPorts, 'files' | 'date' | 'sleep' | 'warn'>;
@@ -18,7 +18,7 @@ export class StateStore {
   constructor(ports: StorePorts) {
     this.ports = ports;
     this.stored = this.read();
-    this.current = this.stored ?? { since: ports.date(), complete: null, pass: null };
+    this.current = this.stored ?? { since: ports.date(), complete: null, lost: noPlaces, pass: null };
   }
 
   set(state: ScrubState): void {

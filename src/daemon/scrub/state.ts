@@ -19,6 +19,8 @@ const pass = z.object({
   members: counts,
   /** An operator waits for it, so it reads at full speed. */
   isRequested: z.boolean(),
+  /** The disks were known to differ when it began. Only then can it show that they no longer do. */
+  mayClear: z.boolean(),
   /** Of the disks, in MiB. Extents are numbered through all of them. */
   sizes: counts,
   position: count,
@@ -36,7 +38,9 @@ export const stateSchema = z.object({
   /** When this state was created. */
   since: count,
   /** The last pass that covered all servers. */
-  complete: z.object({ startedAt: count, endedAt: count, lost: places }).nullable(),
+  complete: z.object({ startedAt: count, endedAt: count }).nullable(),
+  /** What a background pass has found damaged on every server, until an operator's pass has reported it. */
+  lost: places,
   /** The running pass, or else the last. */
   pass: pass.nullable(),
 });
@@ -49,7 +53,7 @@ export const noPlaces: Places = { pages: 0, first: [] };
 
 export function nextPass(
   { pass: last }: ScrubState,
-  fields: Pick<Pass, 'startedAt' | 'members' | 'isRequested' | 'sizes'>,
+  fields: Pick<Pass, 'startedAt' | 'members' | 'isRequested' | 'mayClear' | 'sizes'>,
 ): Pass {
   const nothing = { suspects: [], differences: [], repaired: [], lost: noPlaces };
   return { ...fields, ...nothing, number: (last?.number ?? 0) + 1, endedAt: null, position: 0 };

@@ -21,7 +21,7 @@ export function scrubStatus(scrub: Scrub): ScrubStatus | null {
     completedAt: complete && new Date(complete.endedAt).toISOString(),
     overdue: lateMs > bounds.scrubOverdueMs,
     waitsFor: isWanted ? scrub.unready(members).map(nameOf) : [],
-    lost: complete?.lost ?? noPlaces,
+    lost: state.lost,
     pass: pass && passStatus(pass, nameOf, now),
   };
 }

@@ -15,6 +15,8 @@ export interface Copy {
   readonly isAsRecorded: boolean;
   /** When all of the host's disks were last made, or found, equal to another one's, in ms since 1970; 0: never. */
   readonly equalAt: number;
+  /** When a resync may last have brought it another host's damage. Even an incremental one compares whole extents. */
+  readonly copiedAt: number;
 }
 
 /** Images that were synced within this time of each other are assumed to share no damage. */
@@ -43,6 +45,6 @@ function mayBeDamage(these: readonly Copy[], all: readonly Copy[]): boolean {
   const others = all.filter((one) => !these.includes(one));
   return these.some((origin) => {
     const soundUntil = Math.max(origin.equalAt, ...others.map(({ equalAt }) => equalAt));
-    return these.every((copy) => copy === origin || copy.equalAt > soundUntil + togetherMs);
+    return these.every((copy) => copy === origin || copy.copiedAt > soundUntil + togetherMs);
   });
 }

@@ -264,6 +264,7 @@ export class ResyncTargetSteps {
     const passive = status.offer.stream?.passive ?? false;
     await disks?.markInSync(
       status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0),
+      status.based && status.epoch === undefined,
     );
     if (passive) this.passive.joined(since);
     else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);

@@ -56,6 +56,8 @@ export class DiskRecord {
   private current: DiskNote;
   /** Counts the changes that need storing (`made`), and those that are on disk (`stored`). */
   private readonly changes = { made: 0, stored: 0 };
+  /** When a resync may last have copied pages that the guest had not written. The last process may have had one until now. */
+  copiedAt: number;
   private refreshAt: Milliseconds = 0;
   /** The disks have been in sync at some time since this process started. */
   private synced = false;
@@ -68,6 +70,7 @@ export class DiskRecord {
     this.ports = ports;
     this.job = new StoreJob('DISK_FAILED: the disk note cannot be stored', ports);
     this.current = this.latest = notes.note;
+    this.copiedAt = notes.now();
     if (notes.note.content === 'outdated') this.warnOutdated();
   }
 
@@ -204,24 +207,26 @@ export class DiskRecord {
 
   /**
    * Records that the disks are in sync with the primary's, and fsynced. `comparedAll`: the resync compared
-   * the entire disks, not only the extents that were known to have changed.
+   * the entire disks, not only the extents that were known to have changed. `isExact`: it compared only
+   * pages that a guest had written.
    *
    * Resolves to whether the stored record of the disks' state allows a boot from these disks. Usually it did
    * before, and then this does not wait for the write.
    */
-  async markInSync(comparedAll = false): Promise<boolean> {
+  async markInSync(comparedAll = false, isExact = false): Promise<boolean> {
     const now = this.notes.now();
     const { behind = false, levelAt } = this.note;
     const wasBootable = this.note.content === 'whole' && !behind && levelAt > 0;
     this.synced = true;
     this.applying = false;
+    if (!isExact) this.copiedAt = now;
     this.write({ content: 'whole', levelAt: now, behind: false, ...(comparedAll ? { equalAt: now } : {}) });
     return wasBootable || this.flush();
   }
 
-  /** Records that the entire disks were compared with another member's, and are equal. */
-  foundEqual(): void {
-    this.write({ equalAt: this.notes.now() });
+  /** Records that a comparison of the entire disks, which began at that time, has found them equal to the others'. */
+  foundEqual(at = this.notes.now()): void {
+    this.write({ equalAt: Math.max(at, this.latest.equalAt) });
   }
 
   /**
