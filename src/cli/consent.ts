@@ -5,6 +5,7 @@
 import { createInterface } from 'node:readline/promises';
 
 import { FalconError } from '../lib/errors.js';
+import type { LossConsent } from '../operations/create/losses.js';
 import type { Confirm } from '../operations/output.js';
 import type { Options, Output } from './command.js';
 
@@ -64,6 +65,22 @@ export function consentTo(
     if (!process.stdin.isTTY)
       throw new FalconError('USAGE', '--yes is missing, and there is no terminal to ask on');
     throw new Unanswered(question);
+  };
+}
+
+/** The option of `import` and `protect` that names losses. */
+export const dropOption = {
+  type: 'string',
+  multiple: true,
+  value: 'NAME',
+  help: 'accept a loss that --check lists, such as that of the disk vdb, of tpm, nvram or a filter',
+} as const;
+
+/** `ask` is used only on a terminal, and not for `--check`. */
+export function lossConsentOf(options: Options, ask: NonNullable<LossConsent['ask']>): LossConsent {
+  return {
+    drop: options.all('drop').flatMap((names) => names.split(',')),
+    ask: process.stdin.isTTY && !options.flag('check') ? ask : null,
   };
 }
 

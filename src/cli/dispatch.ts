@@ -54,7 +54,8 @@ export async function runCommandLine(given: readonly string[], output: Output): 
 }
 
 async function run(command: Command, given: string, options: Options, output: Output): Promise<number> {
-  if (command.placeless === true) return command.run(given, options, output);
+  if (command.placeless === true)
+    return withQuestions(output, (attempt) => command.run(given, options, attempt));
   const directory = command.creates === true ? given : resolveVm(given);
   rememberVm(directory);
   const terms = lockTermsOf(command.name, options);

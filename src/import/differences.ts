@@ -3,11 +3,13 @@ import { oneLine } from '../lib/one-line.js';
 
 const kinds = ['read', 'assumed', 'changed', 'dropped', 'warning'] as const;
 
-/** A device that may hold data or keys, and that the VM does not have. */
+/** What the VM does not keep, and that holds data or keys, connects the VM or protects it. */
 export interface Loss {
   /** For `--drop`. */
   readonly name: string;
   readonly what: string;
+  /** How to keep it. */
+  readonly otherwise: string | null;
 }
 
 export class Differences {
@@ -30,9 +32,9 @@ export class Differences {
     this.add('assumed', what);
   }
 
-  /** As `dropped`, and the operator is asked first. */
-  lost(name: string, what: string): void {
-    this.losses.push({ name, what });
+  /** As `dropped`, and it needs the operator's consent. */
+  lost(name: string, what: string, otherwise: string | null = null): void {
+    this.losses.push({ name, what, otherwise });
     this.dropped(what);
   }
 

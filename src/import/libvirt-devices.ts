@@ -1,6 +1,7 @@
 /** The devices of a libvirt domain other than its drives. What this file does not read is listed as dropped. */
 import { normalizeMac } from '../lib/typed-values.js';
 import type { Differences } from './differences.js';
+import { noteFilters } from './libvirt-losses.js';
 import { refuse } from './refusal.js';
 import type { SourceNic, SourceVm } from './source-vm.js';
 import { wholeNumber } from './xml.js';
@@ -104,6 +105,9 @@ function readNic(element: XmlElement, index: number, differences: Differences): 
   const was = network == null ? `a ${type} interface` : `on ${type} ${network}`;
   differences.changed(`${label} was ${was}; it joins the VM's network (--bridge)`);
   if (element.child('boot')?.done() !== undefined) differences.dropped(`booting from ${label}`);
+  const filters = element.children('filterref').map((one) => one.done().attribute('filter') ?? '');
+  const isIsolated = element.children('port').some((one) => one.attribute('isolated') === 'yes');
+  noteFilters(label, { filters, isIsolated }, differences);
   const driver = element.child('driver');
   driver?.ignore('@name');
   // QEMU's default on x86.

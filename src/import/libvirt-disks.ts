@@ -59,7 +59,8 @@ export function readStorage(
     if (isDisk(drive) && typeof file === 'string')
       dropDisk(drive, file, drive === booted.find(isDisk), differences);
     else if (device === 'cdrom') cdroms.push(readCdrom(drive, file, devices, differences));
-    else differences.dropped(`${device} drive ${target}`);
+    else if (file === noSource) differences.dropped(`${device} drive ${target}`);
+    else differences.lost(target, `${device} drive ${target} and its medium`);
   }
   const kept = [...disks, ...cdroms].map(({ name }) => name);
   return {
@@ -73,7 +74,7 @@ export function readStorage(
 function dropDisk({ target }: Drive, reason: string, boots: boolean, differences: Differences): void {
   const remedy = `copy it to a file and pass --disk-file ${quoted(`${target}=FILE`)}`;
   if (boots) refuse(`the boot disk ${target} ${reason}; ${remedy}`);
-  differences.lost(target, `disk ${target} and its data: it ${reason}; to keep it, ${remedy}`);
+  differences.lost(target, `disk ${target} and its data, as it ${reason}`, remedy);
 }
 
 function readDrive(element: XmlElement, position: number): Drive {

@@ -11,6 +11,7 @@ import { readCpuCount, readCpuModel, readMemory } from './libvirt-cpu.js';
 import { readDevices } from './libvirt-devices.js';
 import { readStorage } from './libvirt-disks.js';
 import type { DiskOverrides } from './libvirt-disks.js';
+import { addsDriveOrNic, argumentsWithDevices } from './libvirt-losses.js';
 import { refuse } from './refusal.js';
 import type { SourceVm } from './source-vm.js';
 import { noteSecurityLabel } from './security-label.js';
@@ -46,9 +47,10 @@ export function readDomain(domain: XmlElement, overrides: DiskOverrides, differe
     onPoweroff: readLifecycle(domain, differences),
   };
   readFeatures(domain);
+  readArguments(domain, differences);
   if (vm.secureBoot) domain.child('features')?.ignore('smm');
   for (const what of domain.unread()) {
-    const device = /^<(hostdev|filesystem|memory)[ >]/.exec(what)?.[1];
+    const device = /^<(hostdev|filesystem|memory|tpm)[ >]/.exec(what)?.[1];
     if (device === undefined) differences.dropped(what);
     else differences.lost(device, what);
   }
@@ -166,6 +168,15 @@ function readLifecycle(domain: XmlElement, differences: Differences): SourceVm['
   if (reboot !== 'restart') differences.changed(`on_reboot ${reboot} becomes restart`);
   if (crash !== 'destroy') differences.changed(`on_crash ${crash}: Falcon's guard handles a crash`);
   return action('on_poweroff', 'destroy').endsWith('restart') ? 'restart' : 'stop';
+}
+
+function readArguments(domain: XmlElement, differences: Differences): void {
+  const wordsOf = (line: XmlElement): string[] =>
+    line.children('arg').map((one) => one.attribute('value') ?? '');
+  for (const line of domain.select('commandline', (one) => addsDriveOrNic(wordsOf(one)))) {
+    line.done();
+    differences.lost('args', argumentsWithDevices);
+  }
 }
 
 /** Marks what every VM has, or lacks, anyway. */

@@ -5,11 +5,13 @@ import { refuse } from './refusal.js';
 /** A value like `local:vm-100-disk-0,ssd=1`. */
 export class Properties {
   readonly key: string;
+  readonly text: string;
   private readonly values = new Map<string, string>();
   private readonly read = new Set<string>();
 
   constructor(key: string, text: string) {
     this.key = key;
+    this.text = text;
     for (const part of text.split(',').filter((one) => one.trim() !== '')) {
       const [, name = '', value = ''] = /^(?:([\w-]+)=)?(.*)$/s.exec(part.trim()) ?? [];
       this.values.set(name, value);
@@ -45,6 +47,8 @@ export class Properties {
 export class ProxmoxConfig {
   /** Of snapshots and pending changes, which follow the VM's own lines. */
   readonly sections: string[] = [];
+  /** The keys that the next boot changes or adds. */
+  readonly pendingKeys: string[] = [];
   private readonly lines = new Map<string, string>();
   private readonly opened = new Map<string, Properties>();
 
@@ -56,6 +60,8 @@ export class ProxmoxConfig {
       .entries()) {
       const section = /^\[(.+)\]$/.exec(line)?.[1];
       if (section !== undefined) this.sections.push(section);
+      if (/^pending$/i.test(this.sections.at(-1) ?? ''))
+        this.pendingKeys.push(...(/^\w+(?=:)/.exec(line) ?? []));
       if (this.sections.length > 0 || line === '' || line.startsWith('#')) continue;
       const [, key, value = ''] = /^([a-z][\w-]{0,63}):\s*(.*)$/.exec(line) ?? [];
       if (key === undefined)

@@ -11,6 +11,8 @@ import type { CommandLine } from './libvirt-command-line.js';
 import { isOn } from './proxmox-config.js';
 import type { Properties, ProxmoxConfig } from './proxmox-config.js';
 import { ProxmoxDevices, q35Board } from './proxmox-devices.js';
+import { noteFiltering, unknownFiltering } from './proxmox-firewall.js';
+import type { Filtering } from './proxmox-firewall.js';
 import {
   assumeDerived,
   derivedFrom,
@@ -43,6 +45,7 @@ export interface Surroundings {
   readonly line?: CommandLine | null;
   /** Of the VM's hosts. */
   readonly bridges?: readonly Bridge[];
+  readonly filtering?: Filtering;
 }
 
 interface Reading extends Required<Surroundings> {
@@ -57,6 +60,7 @@ const ignoredKeys =
   /^(description|digest|meta|tags|parent|protection|onboot|startup|kvm|ci\w+|ipconfig\d+|sshkeys|nameserver|searchdomain)$/;
 /** They may hold the VM's data. */
 const hostDevices = /^(hostpci|usb|virtiofs|parallel)\d+$|^(ivshmem|args)$/;
+const guestDevices = /^(ide|sata|scsi|virtio|net|efidisk|tpmstate)\d+$/;
 const hostSide = ['size', 'cache', 'aio', 'discard', 'iothread', 'backup', 'replicate', 'detect_zeroes'];
 const nicModels =
   'virtio e1000 e1000e rtl8139 vmxnet3 pcnet ne2k_pci ne2k_isa i82551 i82557b i82559er e1000-82540em e1000-82544gc e1000-82545em'.split(
@@ -69,7 +73,7 @@ export function readProxmox(
   config: ProxmoxConfig,
   find: FindVolume,
   differences: Differences,
-  { line = null, bridges = [] }: Surroundings = {},
+  { line = null, bridges = [], filtering = unknownFiltering }: Surroundings = {},
 ): ProxmoxVm {
   const value = (key: string, name?: string): string | undefined => config.get(key).main(name);
   const count = (key: string, fallback: number, name?: string): number =>
@@ -81,7 +85,7 @@ export function readProxmox(
     refuse('the VM is hibernated or locked; shut it down first');
   const isQ35 = (value('machine', 'type') ?? 'pc').includes('q35');
   const devices = new ProxmoxDevices(config, isQ35, machineVersionIn(config, line), differences);
-  const reading = { config, find, differences, devices, line, bridges };
+  const reading = { config, find, differences, devices, line, bridges, filtering };
   const cpuModel = readCpu(value('cpu', 'cputype') ?? 'kvm64', differences);
   const derived =
     line === null ? assumeDerived(config, differences) : derivedFrom(line, cpuModel !== null, differences);
@@ -110,6 +114,8 @@ export function readProxmox(
     if (hostDevices.test(what)) differences.lost(what, what);
     else differences.dropped(what);
   }
+  for (const key of config.pendingKeys.filter((one) => guestDevices.test(one) && !config.has(one)))
+    differences.lost(key, `${key}, which is attached only from the next boot`, 'start and stop the VM once');
   for (const name of config.sections.filter((one) => !one.startsWith('special:')))
     differences.dropped(name === 'PENDING' ? 'the pending changes' : `the snapshot ${name}`);
   return { source, machine, media, ports, hasSmallFlash };
@@ -186,7 +192,8 @@ function readDrives(reading: Reading): Pick<SourceVm, 'disks'> & Pick<ProxmoxVm,
       if (file === null && volume !== 'none')
         differences.dropped(`the medium ${volume} (--disk-file ${key}=FILE keeps it)`);
       media.push(file);
-    } else differences.dropped(`CD-ROM drive ${key}`);
+    } else if (volume === 'none') differences.dropped(`CD-ROM drive ${key}`);
+    else differences.lost(key, `CD-ROM drive ${key} and its medium`);
   }
   if (disks.length === 0) refuse('the VM has no disk');
   return { disks, media };
@@ -231,6 +238,7 @@ function readNics(reading: Reading): Pick<SourceVm, 'nics' | 'mtu'> & Pick<Proxm
     if (model !== given) differences.changed(`${nic.key}: ${given} becomes ${model}`);
     const mtu = mtuOf(nic, model, reading);
     devices.addNic(nic, model, { mac, ...bootIndexOf(config, nic.key, 'n', nth) }, mtu);
+    noteFiltering(nic, reading.filtering, differences);
     const port = portOf(nic, reading);
     return { mac, model, pci: null, mtu: mtu || 1500, port: port && portText(port) };
   });
@@ -256,13 +264,13 @@ function readFirmware(
 }
 
 function readTpm(reading: Reading): SourceVm['tpm'] {
-  const { config, devices } = reading;
+  const { config, devices, differences } = reading;
   if (!config.has('tpmstate0')) return null;
   const volume = config.get('tpmstate0');
-  if (volume.get('version') !== 'v2.0')
-    refuse(
-      'tpmstate0 is a TPM 1.2, which Falcon lacks; to do without its keys, remove that line from a copy of the configuration',
-    );
+  if (volume.get('version') !== 'v2.0') {
+    differences.lost('tpm', `the TPM 1.2 in ${volumeOf(volume)} and its keys`);
+    return null;
+  }
   devices.all.push({ driver: 'tpm-tis', drive: tpmDisk.name });
   return { state: requireFile(volume, reading) };
 }

@@ -128,7 +128,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   METRICS_UNAVAILABLE:
     'Check that the host has the address in the `metrics` section, and that the port is free. The VM is not affected.',
   MIGRATION_FAILED: 'The lines before it say where the VM runs. Remove the cause, and run the command again.',
-  MIGRATION_REFUSED: 'Apply the remedy that is listed with each obstacle.',
+  MIGRATION_REFUSED: 'Apply the remedy that is listed with each obstacle. `--drop NAME` accepts a loss.',
   NODEJS_OUTDATED: 'Install the named version of Node.js, or use the package, which has its own.',
   NOT_INITIALISED: 'Check the path or name, or create the cluster with `falcon init` or `falcon import`.',
   NOT_PRIMARY: 'Send the request to the primary. If `falcon status` shows none, bring up a majority.',

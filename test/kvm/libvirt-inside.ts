@@ -64,7 +64,7 @@ async function protect(host: LibvirtHost): Promise<void> {
         directory: host.cluster,
         check: false,
         reboot: false,
-        drop: [],
+        consent: { drop: [], ask: null },
       },
       ...{ cluster, vm, unplugUsb: null, address: { address: guestAddress, prefix: 24 } },
     },

@@ -157,7 +157,7 @@ t.test('nothing is unpacked where others may write', async (t) => {
   t.match(await importTo(join(place, 'c'), join(place, 'none')), { err: /NOT_PRIVATE/ });
 });
 
-t.test('--check lists the losses and makes nothing; a script is warned before the copy', async (t) => {
+t.test('--check lists the losses and makes nothing; a script has to name them', async (t) => {
   const place = temporaryDirectory(t);
   const [directory, storage] = [join(place, 'c'), join(place, 'tank')];
   writeFileSync(join(place, 'raw'), biosDisk(mebibyte));
@@ -176,7 +176,9 @@ t.test('--check lists the losses and makes nothing; a script is warned before th
   t.same(readdirSync(place).sort(), ['raw', 'vm.conf']);
 
   mkdirSync(storage);
-  t.match(await run('--storage', storage), { status: 0, err: /^warning: the VM would lose hostpci0/m });
+  t.match(await run('--storage', storage), { status: 8, out: /^the VM would lose hostpci0/m });
+  t.same(readdirSync(place, { recursive: true }).sort(), ['raw', 'tank', 'vm.conf']);
+  t.match(await run('--storage', storage, '--drop', 'hostpci0'), { status: 0, out: /^dropped: hostpci0/m });
   t.match(readdirSync(storage, { recursive: true }).join(), /disk0\.raw/);
   t.notOk(existsSync(join(directory, 'h1/disks/disk0.raw')));
 });

@@ -186,7 +186,7 @@ t.test('a disk that cannot be read is listed, and the boot disk is refused', asy
   for (const [reason, element] of Object.entries(unreadable)) {
     const { disks, notes } = read(domain({ devices: disk('vda') + element }));
     t.equal(disks.length, 1);
-    t.match(notes, [new RegExp(`^dropped: disk vdb and its data: .*${reason}`)]);
+    t.match(notes, [new RegExp(`^dropped: disk vdb and its data, as it .*${reason}`)]);
     const booting = domain({ devices: element + disk('vdc') });
     t.throws(() => read(booting), new RegExp(`boot disk vdb .*${reason}.*--disk-file vdb=FILE`));
     t.equal(read(booting, { vdb: '/copy' }).disks[0]?.file.path, '/copy');

@@ -4,8 +4,10 @@ import t from 'tap';
 import { aliasOf, DomainXml, portOf } from '../../src/adapters/libvirt/domain-xml.js';
 import { bridgePort } from '../../src/api/fields.js';
 import { Findings } from '../../src/operations/create/findings.js';
+import { unacceptedLosses } from '../../src/operations/create/losses.js';
 import { fitDomain } from '../../src/operations/libvirt/fit-domain.js';
 import { noteHostSettings } from '../../src/operations/libvirt/host-settings.js';
+import { inspectFilters, inspectNics } from '../../src/operations/libvirt/inspect-hosts.js';
 import { compareDefinitions } from '../../src/operations/libvirt/inspect-storage.js';
 
 const disk = (dev: string, file: string, more = ''): string =>
@@ -18,14 +20,15 @@ function domain(devices: string, top = '', machine = 'pc-q35-7.2'): DomainXml {
   );
 }
 
-function linesOf({ obstacles, differences }: Findings): string[] {
-  return [...obstacles.map(({ what, remedy }) => `${what}: ${remedy}`), ...differences.lines()];
+function linesOf({ obstacles, differences }: Findings, drop: readonly string[] = []): string[] {
+  const stops = [...obstacles, ...unacceptedLosses(differences.losses, drop)];
+  return [...stops.map(({ what, remedy }) => `${what}: ${remedy}`), ...differences.lines()];
 }
 
 function fitted(xml: DomainXml, reboots: boolean, ...drop: string[]): string[] {
   const findings = new Findings(reboots, drop);
   fitDomain(xml, ['pc-q35-7.2'], findings);
-  return linesOf(findings);
+  return linesOf(findings, drop);
 }
 
 void t.test('what stops a live move is what a reboot replaces, and nothing else', async (t) => {
@@ -79,12 +82,13 @@ void t.test('a variable clock becomes its basis', async (t) => {
   t.equal(xml.toString(), domain('', "<clock offset='localtime'/>").toString());
 });
 
-void t.test('data and keys are dropped only by name', async (t) => {
+void t.test('data, keys and NICs are dropped only by name', async (t) => {
   const holders = {
     tpm: "<tpm><backend type='emulator' version='1.2'/></tpm>",
     hostdev: "<hostdev type='pci'/>",
     filesystem: "<filesystem type='mount'/>",
     memory: "<memory model='nvdimm'/>",
+    nic: "<interface><model type='virtio'/></interface>".repeat(8),
     fda: "<disk device='floppy'><source file='/f'/><target dev='fda' bus='fdc'/></disk>",
   };
   for (const [name, device] of Object.entries(holders)) {
@@ -97,7 +101,31 @@ void t.test('data and keys are dropped only by name', async (t) => {
 void t.test('a disk of the other definition is a loss, also under a name that both have', async (t) => {
   const findings = new Findings(false, []);
   compareDefinitions(domain(disk('vdb', '/b')), domain(disk('vdb', '/archive')), findings);
-  t.match(linesOf(findings), { length: 1, 0: /would lose <disk> vdb \(\/archive\).*--drop vdb/ });
+  t.match(linesOf(findings), { length: 2, 0: /would lose <disk> vdb \(\/archive\).*--drop vdb/ });
+});
+
+void t.test('a NIC, a filter and port isolation are losses, in either definition', async (t) => {
+  const nic = (more: string): string => `<interface><mac address='52:54:00:00:00:02'/>${more}</interface>`;
+  const lost = (taken: string, other: string): string[] => {
+    const findings = new Findings(false, []);
+    compareDefinitions(domain(taken), domain(other), findings);
+    inspectFilters([domain(taken), domain(other)], findings.differences);
+    inspectNics(domain(taken), findings.obstacles);
+    t.same(findings.obstacles, []);
+    return findings.differences.losses.map(({ name }) => name);
+  };
+  const filtered = nic("<filterref filter='web'/><port isolated='yes'/>");
+  t.same(lost('', nic('')), ['nic']);
+  t.same(lost(filtered, filtered), ['filter', 'isolation']);
+  t.same(lost(nic(''), filtered), ['filter', 'isolation']);
+  t.same(lost(nic("<port isolated='no'/>"), nic('')), []);
+});
+
+void t.test("a drive in QEMU's own arguments is a loss", async (t) => {
+  const withWord = (word: string): DomainXml =>
+    domain('', `<q:commandline xmlns:q='q'><q:arg value='${word}'/></q:commandline>`);
+  t.match(fitted(withWord('-drive'), true), [/would lose <qemu:commandline>.*--drop args$/]);
+  t.same(fitted(withWord('-global'), true), []);
 });
 
 void t.test('a disk on another bus keeps its data, on SATA', async (t) => {

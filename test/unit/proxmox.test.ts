@@ -53,7 +53,13 @@ void t.test('devices keep their addresses, and the rest is listed', async (t) =>
     ide3: { driver: 'ide-cd', bus: 'ide.1', unit: 1 },
   });
   t.same(machine.devices.flatMap(deviceObjections), []);
-  const dropped = ['firewall=1 of net7', 'iops=5 of scsi2', 'hostpci0', 'unused0', 'the snapshot before'];
+  const dropped = [
+    "Proxmox VE's firewall for net7, whose rules cannot be read",
+    'iops=5 of scsi2',
+    'hostpci0',
+    'unused0',
+    'the snapshot before',
+  ];
   t.same(
     notes.filter((note) => !note.startsWith('assumed: ')),
     dropped.map((what) => `dropped: ${what}`),
@@ -125,7 +131,6 @@ void t.test('no disk, variable or key is left behind', async (t) => {
     ['scsi1: ceph:a', /--disk-file scsi1=FILE/],
     ['bios: ovmf\nefidisk0: ceph:a', /--disk-file efidisk0=FILE/],
     ['tpmstate0: ceph:a,version=v2.0', /--disk-file tpmstate0=FILE/],
-    ['tpmstate0: local:a', /TPM 1.2/],
     ['vmstate: local:a', /hibernated/],
     ['rootfs: local:a', /container/],
     ['cores: many', /whole number/],

@@ -4,7 +4,7 @@ import { importProxmox } from '../../operations/create/import-proxmox.js';
 import { importVm } from '../../operations/create/import.js';
 import type { Review } from '../../operations/create/review.js';
 import type { Command, Options, Output } from '../command.js';
-import { askToType } from '../consent.js';
+import { askToType, dropOption, lossConsentOf } from '../consent.js';
 import { choiceOf, guestOptions, vmChoicesOf } from '../guest-options.js';
 import {
   clusterOptions,
@@ -21,7 +21,8 @@ export const importImage: Command = {
     'Makes DIR for an installed system. Each IMAGE (qcow2, vmdk, vdi, vhd, vhdx, raw) becomes a disk, and the VM boots from\n' +
     'the first. An IMAGE may be compressed or in an archive. An OVA, an OVF or a libvirt domain also gives the hardware,\n' +
     'in place of the defaults below; options override it.\n\n' +
-    'Shut the old VM down first. The images are checked and stay unchanged. Every difference from the old VM is listed.',
+    'Shut the old VM down first. The images are checked and stay unchanged. Every difference from the old VM is listed.\n' +
+    'A loss, such as that of a disk or a firewall, needs --drop or an answer on a terminal.',
   operand: 'IMAGE',
   repeatsOperand: true,
   creates: true,
@@ -41,12 +42,7 @@ export const importImage: Command = {
       type: 'boolean',
       help: 'only rehearse on the hosts, and print the plan and each loss that needs consent',
     },
-    drop: {
-      type: 'string',
-      multiple: true,
-      value: 'NAME',
-      help: 'accept a loss that --check lists, such as that of hostpci0, of the disk vdb or of tpm',
-    },
+    drop: dropOption,
     'disk-file': {
       type: 'string',
       multiple: true,
@@ -86,11 +82,12 @@ function reviewOf(options: Options, output: Output): Review {
     wanted: 'drop',
     declined: 'nothing was imported',
   };
-  return {
-    check: options.flag('check'),
-    drop: options.all('drop').flatMap((names) => names.split(',')),
-    confirm: process.stdin.isTTY ? () => askToType(question, output) : null,
-  };
+  // The command does not start over after the answer: it holds no lock, and may have unpacked for a long time.
+  const consent = lossConsentOf(options, (lines) => {
+    for (const line of lines) output.say(line);
+    return askToType(question, output);
+  });
+  return { check: options.flag('check'), consent };
 }
 
 function parseDiskFile(text: string): [target: string, file: string] {

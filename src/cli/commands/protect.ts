@@ -5,7 +5,7 @@ import { parseAddress, parseCount } from '../../lib/typed-values.js';
 import { protectDomain } from '../../operations/libvirt/protect.js';
 import { unprotectVm } from '../../operations/libvirt/unprotect.js';
 import type { Command, Options, OptionSpecs } from '../command.js';
-import { askYesOrNo } from '../consent.js';
+import { askYesOrNo, consentTo, dropOption, lossConsentOf } from '../consent.js';
 import { guestOptions } from '../guest-options.js';
 import {
   clusterOptions,
@@ -46,12 +46,7 @@ export const protect: Command = {
       type: 'boolean',
       help: 'shut the domain down, and replace or drop the devices that Falcon lacks',
     },
-    drop: {
-      type: 'string',
-      multiple: true,
-      value: 'NAME',
-      help: 'accept a loss that --check lists, such as that of the disk vdb, of nvram or of tpm',
-    },
+    drop: dropOption,
     'unplug-usb': {
       type: 'boolean',
       help: "unplug the domain's idle USB redirections without asking",
@@ -76,13 +71,14 @@ export const protect: Command = {
       port: parseCount(options.needed('port'), '--port'),
     };
     const ask = process.stdin.isTTY ? (question: string) => askYesOrNo(question, output) : null;
+    const confirm = consentTo('To protect the VM without that', 'nothing was changed', options, output);
     noteAssumptions(options, output);
     return protectDomain(
       {
         ...{ domain: options.needed('DOMAIN'), uri: options.needed('connect') },
         ...{ check: options.flag('check'), reboot: options.flag('reboot') },
         ...{ name: options.value('name'), directory: pathOf(options, 'dir') },
-        drop: options.all('drop').flatMap((names) => names.split(',')),
+        consent: lossConsentOf(options, (lines) => confirm({ lines, wanted: 'drop' })),
         cluster: clusterSpecOf(options, ''),
         address: address === null ? null : parseAddress(address),
         unplugUsb: options.flag('unplug-usb') ? 'given' : ask,

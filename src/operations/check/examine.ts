@@ -125,8 +125,9 @@ export function runsHere(node: NodeConfig): boolean {
 
 export function confinementHere(config: ClusterConfig): Finding[] {
   const binary = installedQemu(config.vm);
-  if (binary === null || !existsSync(binary)) return [];
-  return asFindings(qemuConfinementChecks({ unconfined: whyUnconfined(binary) }, config, null));
+  if (config.vm.kind !== 'qemu') return [];
+  const unconfined = whyUnconfined(binary !== null && existsSync(binary) ? binary : null);
+  return asFindings(qemuConfinementChecks({ unconfined }, config, null));
 }
 
 /**

@@ -44,7 +44,7 @@ export async function createVm(directory: string, params: CreateParams, output: 
     source.kind === 'iso'
       ? planInstaller(source.path, params, context)
       : planCloudImage(source.path, source.cloudInit, params, context);
-  const review = { check: params.check ?? false, drop: [], confirm: null, outcome: 'created' } as const;
+  const review = { check: params.check ?? false, consent: null };
   const { vm } = await makeVm(directory, params.cluster, plan, output, { review });
   if (review.check) return;
   if (source.kind === 'iso') output.out('after falcon up, run the installer with falcon console --vnc');

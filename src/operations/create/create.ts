@@ -17,6 +17,7 @@ import { hasMachines } from '../../hosts/open-cluster.js';
 import { freeMiBOf } from '../../hosts/storage.js';
 import { noNeeds } from '../../hosts/trial/needs.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import type { Differences } from '../../import/differences.js';
 import { Progress } from '../../import/progress.js';
 import { hexOf, newSecret } from '../../api/directory/secret.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
@@ -26,6 +27,7 @@ import { withSparePorts } from '../../lib/hardware.js';
 import { requirePrivate } from '../../lib/private.js';
 import { reserveOn, reservePort } from './choices.js';
 import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
+import { takeConfinement } from './losses.js';
 import { findMachines } from './machines.js';
 import type { Machine, MachinesSpec } from './machines.js';
 import { removeFirstDisks } from './storage.js';
@@ -118,11 +120,19 @@ export async function settleCluster(
   return withVmName(await withCpu(accelerated, importedCpu, spec, output), directory);
 }
 
-/** `dataBytes`: of the disks' content. Errors: REHEARSAL_FAILED, USAGE for a wrong `--storage`. */
+export interface HostNeeds {
+  readonly unchecked: boolean;
+  /** Of the disks' content. */
+  readonly dataBytes: number;
+  /** Gets a lack of confinement as a loss. Otherwise that is a warning. */
+  readonly losses?: Differences | null;
+}
+
+/** Errors: REHEARSAL_FAILED, USAGE for a wrong `--storage`. */
 export async function requireHosts(
   directory: string,
   config: ClusterConfig,
-  { unchecked, dataBytes }: { readonly unchecked: boolean; readonly dataBytes: number },
+  { unchecked, dataBytes, losses = null }: HostNeeds,
   output: Output,
 ): Promise<void> {
   const reports = await rehearseCluster({ directory: withoutLinks(directory), config }, () => ({
@@ -130,7 +140,7 @@ export async function requireHosts(
   }));
   const isMisnamed = ({ code, state }: Finding): boolean => code === 'storage' && state === 'bad';
   const refusal = reports.some(({ findings }) => findings.some(isMisnamed)) ? 'USAGE' : 'REHEARSAL_FAILED';
-  requirePassed(reports, { unchecked, refusal }, output);
+  requirePassed(losses === null ? reports : takeConfinement(reports, losses), { unchecked, refusal }, output);
 }
 
 /**

@@ -1,4 +1,4 @@
-/** What `falcon protect` or an import finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
+/** What `falcon protect` finds that it cannot keep. Each finding is an obstacle, a loss, or a line of the plan. */
 import { Differences } from '../../import/differences.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Obstacle } from '../../lib/finding.js';
@@ -30,16 +30,9 @@ export class Findings {
     else this.differences.changed(`${what} becomes ${replacement}`);
   }
 
-  /** It holds data or keys, so the operator has to name it. `otherwise`: how to keep it. */
-  loss(name: string, what: string, otherwise: string | null = null): void {
-    if (this.accepts(name)) return this.differences.dropped(what);
-    const remedy = `${otherwise === null ? '' : `${otherwise}, or `}accept that with --drop ${name}`;
-    this.obstacles.push({ what: `the VM would lose ${what}`, remedy });
-  }
-
-  /** Both of these. */
+  /** As `unsupported`, and with a reboot it is a loss that needs consent. */
   unsupportedData(name: string, what: string, remedy = `${byReboot} --drop ${name}`): void {
-    if (this.reboots) this.loss(name, what);
+    if (this.reboots) this.differences.lost(name, what);
     else this.unsupported(what, null, remedy);
   }
 }

@@ -54,8 +54,8 @@ export async function fitTpm(
   if (tpm !== null)
     context.differences.lost(
       'tpm',
-      `${wanted ? 'the keys in ' : ''}the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key; ` +
-        "to keep it, name swtpm's state with --disk-file tpm=FILE",
+      `${wanted ? 'the keys in ' : ''}the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key`,
+      "name swtpm's state with --disk-file tpm=FILE",
     );
   return wanted ? [null] : [];
 }

@@ -35,14 +35,22 @@ export async function fitBoot(
   const { differences } = context;
   const { hasDefaultLoader } = await inspectBootDisk(disk, context);
   if (source.directKernel !== null) {
-    if (chosen === null) return { vm: fitKernel(source.directKernel, context), uefiVariables: null };
+    if (chosen === null) {
+      if (source.uefiVariables !== null)
+        differences.lost(
+          'nvram',
+          'its UEFI variables, as a kernel boots without UEFI',
+          'pass --firmware uefi',
+        );
+      return { vm: fitKernel(source.directKernel, context), uefiVariables: null };
+    }
     differences.dropped(`the kernel ${source.directKernel.kernel}: the VM boots from its disk`);
   }
   const { esp, biosCode } = disk.layout;
   const declared = chosen ?? source.firmware;
   const firmware = declared ?? (esp !== null && !biosCode ? 'uefi' : 'bios');
   if (firmware === 'bios') {
-    if (source.uefiVariables !== null) differences.dropped('UEFI variables: the VM has a BIOS');
+    if (source.uefiVariables !== null) differences.lost('nvram', 'its UEFI variables, as it gets a BIOS');
     if (!biosCode) differences.warning(`${disk.label} has no boot code for a BIOS, so the VM may not boot`);
     return { vm: { firmware }, uefiVariables: null };
   }
@@ -63,8 +71,10 @@ export async function fitCdroms(
 ): Promise<{ readonly cdroms: Cdrom[]; readonly media: Medium[] }> {
   const { differences } = context;
   const [cdroms, media]: [Cdrom[], Medium[]] = [[], []];
-  for (const { name } of source.cdroms.slice(bounds.guestCdromsMax))
-    differences.dropped(`CD-ROM drive ${name}`);
+  for (const { name, path } of source.cdroms.slice(bounds.guestCdromsMax)) {
+    if (path === null) differences.dropped(`CD-ROM drive ${name}`);
+    else differences.lost(name, `CD-ROM drive ${name} and its medium`);
+  }
   for (const { name, bus, path } of source.cdroms.slice(0, bounds.guestCdromsMax)) {
     if (bus !== 'sata' && bus !== 'virtio-scsi')
       differences.changed(`CD-ROM drive ${name}: ${bus} becomes SATA`);
@@ -92,7 +102,7 @@ function fitKernel(direct: DirectKernel, { differences }: ImportContext): Fitted
   return { firmware: 'kernel', ...direct };
 }
 
-/** The VM can do without them, so a store that cannot be used is only reported. */
+/** The VM can do without them, so a store that cannot be used is a loss and no error. */
 async function fitVariables(file: DiskFile, context: ImportContext): Promise<Medium | null> {
   const { differences, scratch, progress } = context;
   try {

@@ -65,7 +65,7 @@ export function fitNics(
   differences: Differences,
 ): FittedNics {
   const nics = source.nics.slice(0, bounds.guestCardsMax);
-  if (source.nics.length > nics.length) differences.dropped(`all NICs after the first ${nics.length}`);
+  if (source.nics.length > nics.length) differences.lost('nic', `all NICs after the first ${nics.length}`);
   if (nics.length === 0) differences.changed('the VM gets a NIC, though its source has none');
   const slots: Record<string, number> = {};
   for (const [index, nic] of nics.entries()) {

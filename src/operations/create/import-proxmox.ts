@@ -9,6 +9,7 @@ import { decodeText, readSmallFile } from '../../import/document.js';
 import type { CommandLine } from '../../import/libvirt-command-line.js';
 import { readShowcmd } from '../../import/proxmox-command-line.js';
 import { ProxmoxConfig } from '../../import/proxmox-config.js';
+import { readFiltering } from '../../import/proxmox-firewall.js';
 import { readProxmox } from '../../import/proxmox.js';
 import type { ProxmoxVm } from '../../import/proxmox.js';
 import { ProxmoxVolumes } from '../../import/proxmox-volumes.js';
@@ -58,11 +59,16 @@ export async function importProxmox(
       'USAGE',
       '--proxmox gives the disks and the devices; change them in a copy of the configuration',
     );
-  const config = openConfig(source.vm, params.review?.check === true);
+  const path = /^\d+$/.test(source.vm) ? `${configurations}/${source.vm}.conf` : source.vm;
+  const config = openConfig(path, params.review.check);
   for (const key of diskFiles.keys())
     if (!config.has(key)) throw new FalconError('USAGE', `--disk-file: the VM has no ${JSON.stringify(key)}`);
   const differences = new Differences();
-  const surroundings = { line: commandLineOf(source, differences), bridges: await bridgesOf(params.cluster) };
+  const surroundings = {
+    line: commandLineOf(source, differences),
+    bridges: await bridgesOf(params.cluster),
+    filtering: readFiltering(path, config),
+  };
   const volumes = new ProxmoxVolumes(diskFiles);
   try {
     const vm = readProxmox(config, volumes.find, differences, surroundings);
@@ -75,8 +81,7 @@ export async function importProxmox(
 }
 
 /** Errors: USAGE, IMAGE_UNUSABLE. */
-function openConfig(given: string, mayRun: boolean): ProxmoxConfig {
-  const path = /^\d+$/.test(given) ? `${configurations}/${given}.conf` : given;
+function openConfig(path: string, mayRun: boolean): ProxmoxConfig {
   const text = readText(path);
   const id = basename(path, '.conf');
   if (!mayRun && /^\d+$/.test(id) && says('qm', 'status', id)?.includes('running') === true)

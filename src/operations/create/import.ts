@@ -47,7 +47,7 @@ export interface ImportParams extends VmChoices {
   readonly format: ImageFormat | null;
   readonly diskFiles: DiskOverrides;
   readonly cluster: ClusterSpec;
-  readonly review?: Review;
+  readonly review: Review;
 }
 
 export const defaultMemoryMiB = 1024;

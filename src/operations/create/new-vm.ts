@@ -55,7 +55,7 @@ export interface VmPlan {
 }
 
 export interface ImportOptions {
-  /** Absent: nothing is asked. */
+  /** Absent: the caller has shown the plan, and has the consent to its losses. */
   readonly review?: Review | undefined;
   /** With what was noted before the plan. */
   readonly differences?: Differences;
@@ -89,7 +89,8 @@ export async function makeVm(
     const isCheck = review?.check === true;
     const config = await settleCluster(directory, whole, spec, output, { ...planned, isCheck });
     const dataBytes = dataBytesOf(planned.images ?? []);
-    if (!isRehearsed) await requireHosts(directory, config, { ...spec, dataBytes }, output);
+    const losses = review?.consent == null ? null : differences;
+    if (!isRehearsed) await requireHosts(directory, config, { ...spec, dataBytes, losses }, output);
     if (review !== undefined) await reviewImport(config, differences, review, output);
     if (isCheck) return config;
     interrupt.check();

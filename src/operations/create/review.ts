@@ -3,38 +3,27 @@ import type { ClusterConfig } from '../../api/config/config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { Differences } from '../../import/differences.js';
 import { isTpm } from '../../lib/disks.js';
-import { oneLine } from '../../lib/one-line.js';
-import { Findings, refuseObstacles } from './findings.js';
 import type { Output } from '../output.js';
+import { requireConsent } from './losses.js';
+import type { LossConsent } from './losses.js';
 
 export interface Review {
   /** Only the plan is printed. */
   readonly check: boolean;
-  /** The losses that the operator accepts, by name. */
-  readonly drop: readonly string[];
-  /** Asks for consent, and throws without it. null: there is no terminal, so losses are only announced. */
-  readonly confirm: (() => Promise<void>) | null;
-  /** For the last line of a check. */
-  readonly outcome?: 'imported' | 'created';
+  /** null: the VM is a new one, which has nothing to lose. */
+  readonly consent: LossConsent | null;
 }
 
-/** Errors: MIGRATION_REFUSED from a check that finds a loss, those of `confirm`. */
+/** Errors: those of requireConsent. */
 export async function reviewImport(
   config: ClusterConfig,
   differences: Differences,
-  { check, drop, confirm, outcome = 'imported' }: Review,
+  { check, consent }: Review,
   output: Output,
 ): Promise<void> {
-  const findings = new Findings(true, drop);
-  for (const { name, what } of differences.losses) findings.loss(name, what);
-  const { obstacles } = findings;
-  if (check) {
-    for (const line of [...describeImport(config), ...differences.lines()]) output.out(line);
-    refuseObstacles(obstacles, output);
-    return output.out(`the VM can be ${outcome}`);
-  }
-  for (const { what, remedy } of obstacles) output.say(oneLine(`warning: ${what}: ${remedy}`));
-  if (obstacles.length > 0) await confirm?.();
+  if (check) for (const line of [...describeImport(config), ...differences.lines()]) output.out(line);
+  if (consent !== null) await requireConsent(differences, [], consent, output);
+  if (check) output.out(`the VM can be ${consent === null ? 'created' : 'imported'}`);
 }
 
 function describeImport(config: ClusterConfig): string[] {

@@ -7,6 +7,7 @@ import {
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
 import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import { addsDriveOrNic, argumentsWithDevices } from '../../import/libvirt-losses.js';
 import { bounds } from '../../lib/bounds.js';
 import { machineTypePattern, ownMachineType } from '../../lib/machine-types.js';
 import { quoted } from '../../lib/shell.js';
@@ -83,6 +84,16 @@ export function fitDomain(xml: DomainXml, machineTypes: readonly string[], findi
   removeUnsupported(xml, findings);
   fitNics(xml, findings);
   fitModels(xml, findings);
+  fitArguments(xml, findings);
+}
+
+/** Without its back ends, the devices of these arguments cannot stay either. */
+function fitArguments(xml: DomainXml, findings: Findings): void {
+  for (const line of childrenOf(xml.root).filter(({ tagName }) => tagName.endsWith(':commandline'))) {
+    if (!addsDriveOrNic(childrenOf(line).map((word) => word.getAttribute('value') ?? ''))) continue;
+    findings.unsupportedData('args', argumentsWithDevices);
+    remove(line);
+  }
 }
 
 /** The 32-bit emulator saves a vCPU in another format. The 64-bit one runs the same guests. */
@@ -192,7 +203,7 @@ function fitNics(xml: DomainXml, findings: Findings): void {
     ]);
   }
   for (const nic of xml.devices('interface').slice(bounds.guestCardsMax)) {
-    findings.unsupported(`${nameOf(nic)} (one NIC too many)`);
+    findings.unsupportedData('nic', `${nameOf(nic)} (one NIC too many)`);
     remove(nic);
   }
   for (const nic of xml.devices('interface')) {

@@ -7,12 +7,13 @@ import { noteSecurityLabel } from '../../import/security-label.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { nameOf } from './fit-domain.js';
 
-/** libvirt's bookkeeping, and what Falcon copies, replaces or has a back end for. */
+/** libvirt's bookkeeping, what Falcon copies, replaces or has a back end for, and what is reported as a loss. */
 const accountedFor = [
   /^(@|(seclabel|metadata)\b)/,
   /^os\/(kernel|initrd|loader|nvram|@?firmware|smbios)\b/,
   /^devices\/(emulator|graphics)\b/,
   /^devices\/disk\/(source|@snapshot)$/,
+  /^devices\/interface\/(filterref|port)$/,
   /^devices\/(serial|console|channel)\/(source|@tty)$/,
 ];
 

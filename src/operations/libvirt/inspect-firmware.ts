@@ -35,7 +35,7 @@ export function inspectFlash(
   }
   if (existsSync(variables)) return { uefiCode, variables, secureBoot };
   if (findings.reboots)
-    findings.loss('nvram', `${what}, as there is no ${line.flash[1]}`, 'start the domain once');
+    findings.differences.lost('nvram', `${what}, as there is no ${line.flash[1]}`, 'start the domain once');
   else findings.unsupportedData('nvram', `an <nvram> without its file ${line.flash[1]}`);
   return defaults;
 }
@@ -53,6 +53,6 @@ export function inspectTpm(libvirt: Libvirt, uuid: string, findings: Findings): 
   } catch (error) {
     why = asFalconError(error).detail;
   }
-  findings.loss('tpm', `the keys in its TPM, as ${why}`, 'start the domain once');
+  findings.differences.lost('tpm', `the keys in its TPM, as ${why}`, 'start the domain once');
   return null;
 }

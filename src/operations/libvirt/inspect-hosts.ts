@@ -4,6 +4,8 @@ import { attributeOf, childrenOf, portOf } from '../../adapters/libvirt/domain-x
 import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
 import { isHere } from '../../hosts/launch.js';
 import { ownAddressAt } from '../../hosts/ssh.js';
+import type { Differences } from '../../import/differences.js';
+import { noteFilters } from '../../import/libvirt-losses.js';
 import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
 import type { Obstacle } from '../../lib/finding.js';
@@ -73,8 +75,7 @@ export function inspectNics(xml: DomainXml, obstacles: Obstacle[]): void {
   const isRefused = (element: Element): boolean => {
     const { tagName } = element;
     if (tagName === 'vlan') return element.getAttribute('trunk') === 'yes' || childrenOf(element).length > 1;
-    if (tagName === 'virtualport') return element.getAttribute('type') !== 'openvswitch';
-    return tagName === 'filterref' || tagName === 'port';
+    return tagName === 'virtualport' && element.getAttribute('type') !== 'openvswitch';
   };
   for (const nic of xml.devices('interface'))
     for (const { tagName } of childrenOf(nic).filter(isRefused))
@@ -82,6 +83,17 @@ export function inspectNics(xml: DomainXml, obstacles: Obstacle[]): void {
         what: `${nameOf(nic)} has a <${tagName}> that Falcon would not apply`,
         remedy: 'remove that with virsh update-device',
       });
+}
+
+/** `definitions`: the running one and that of the next boot. A filter in either would be lost. */
+export function inspectFilters(definitions: readonly DomainXml[], differences: Differences): void {
+  const nics = definitions.flatMap((xml) => xml.devices('interface'));
+  for (const [name, versions] of Map.groupBy(nics, nameOf)) {
+    const values = (child: string, attribute: string): string[] =>
+      versions.flatMap((nic) => childrenOf(nic, child).map((one) => one.getAttribute(attribute) ?? ''));
+    const filters = [...new Set(values('filterref', 'filter'))];
+    noteFilters(name, { filters, isIsolated: values('port', 'isolated').includes('yes') }, differences);
+  }
 }
 
 /** The running guest shows whether the first bridge is one network: if it answers ARP on one host, it must on all. */

@@ -54,7 +54,7 @@ export async function inspectStorage(domain: Domain, xml: DomainXml, findings: F
       if (!findings.reboots)
         findings.obstacles.push({ what: `QEMU does not list ${nameOf(disk)}`, remedy: byReboot });
       else
-        findings.loss(
+        findings.differences.lost(
           target,
           `${nameOf(disk)} and its data, as ${label} is no plain image on this host`,
           'start the domain, so that its QEMU can copy the disk',
@@ -62,7 +62,8 @@ export async function inspectStorage(domain: Domain, xml: DomainXml, findings: F
       remove(disk);
       continue;
     }
-    if (uses(disk, 'encryption')) findings.loss('encryption', `the <encryption> of ${nameOf(disk)}`);
+    if (uses(disk, 'encryption'))
+      findings.differences.lost('encryption', `the <encryption> of ${nameOf(disk)}`);
     const sizeMiB = Math.ceil(from.bytes / mebibyte);
     if (from.bytes % mebibyte !== 0)
       findings.unsupported(
@@ -108,16 +109,17 @@ async function runningDisks(domain: Domain): Promise<(disk: Element) => DomainDi
 /** A running domain has a second definition, for its next boot. `other`: the one that Falcon does not take. */
 export function compareDefinitions(taken: DomainXml, other: DomainXml, findings: Findings): void {
   const when = findings.reboots ? 'only until the next boot' : 'only from the next boot';
+  const otherwise = findings.reboots ? 'add it with virsh edit' : byReboot;
   const sources = taken.disks.map(sourceOf);
   for (const disk of other.disks.filter((one) => !sources.includes(sourceOf(one))))
-    findings.loss(
+    findings.differences.lost(
       targetOf(disk),
       `${nameOf(disk)} (${sourceOf(disk)}), which is attached ${when}`,
-      findings.reboots ? 'add it with virsh edit' : byReboot,
+      otherwise,
     );
   const nics = taken.devices('interface').map(nameOf);
   for (const nic of other.devices('interface').map(nameOf))
-    if (!nics.includes(nic)) findings.differences.dropped(`${nic}, which is attached ${when}`);
+    if (!nics.includes(nic)) findings.differences.lost('nic', `${nic}, which is attached ${when}`, otherwise);
 }
 
 /** null: it has none on this host. */

@@ -19,6 +19,7 @@ import { withOwnBootFiles } from '../create/boot-files.js';
 import { describeCluster, withCpu } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { foreignVm } from '../create/foreign-vm.js';
+import { takeConfinement } from '../create/losses.js';
 import { nodeNamesOf } from '../create/machines.js';
 import { dataBytesOf } from '../create/storage.js';
 import type { Output } from '../output.js';
@@ -30,7 +31,7 @@ import { noteHostSettings } from './host-settings.js';
 import { inspectFlash, inspectTpm } from './inspect-firmware.js';
 import type { DomainFlash } from './inspect-firmware.js';
 import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
-import { inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
+import { inspectFilters, inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
 import { compareDefinitions, inspectStorage } from './inspect-storage.js';
 import type { PlannedDisk } from './inspect-storage.js';
 import { trialNotice, uplinksOf } from './one-machine.js';
@@ -79,6 +80,7 @@ export async function planProtection(
   const [live, next] = [new DomainXml(await domain.xml('live')), new DomainXml(await domain.xml('next'))];
   const xml = reboots ? next : live;
   compareDefinitions(xml, reboots ? live : next, findings);
+  inspectFilters([live, next], findings.differences);
   const redirections = reboots ? [] : await planUnplugging(domain, live, choices.unplugUsb, findings);
   const machineType = xml.find('os', 'type')?.getAttribute('machine') ?? '';
   fitDomain(xml, machineTypesOf(binaryOf({ ...choices.vm, domain: { machineType } }, true)), findings);
@@ -188,7 +190,7 @@ async function tryOut(
     const dataBytes = dataBytesOf(plan.disks.map(({ label }) => ({ path: label })));
     // A domain that is shut down first leaves its memory to the replica.
     const reports = await rehearseCluster({ directory, config }, () => ({ memory: !reboots, dataBytes }));
-    obstacles.push(...obstaclesOf(reports, spec, output));
+    obstacles.push(...obstaclesOf(takeConfinement(reports, differences), spec, output));
     return { ...plan, machine: domain, vm: { ...plan.vm, cpuModel } };
   } catch (error) {
     const { code, detail } = asFalconError(error);

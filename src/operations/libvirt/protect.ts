@@ -26,6 +26,8 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { refuseUsed, withoutLinks } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
+import { requireConsent } from '../create/losses.js';
+import type { LossConsent } from '../create/losses.js';
 import { makeVm } from '../create/new-vm.js';
 import type { VmPlan } from '../create/new-vm.js';
 import { scratchPlace } from '../create/storage.js';
@@ -51,8 +53,7 @@ export interface ProtectParams extends Omit<ProtectChoices, 'cluster' | 'directo
   readonly uri: string;
   readonly check: boolean;
   readonly reboot: boolean;
-  /** The losses that the operator accepts. */
-  readonly drop: readonly string[];
+  readonly consent: LossConsent;
   /** null: as the domain's name. */
   readonly name: string | null;
   readonly directory: string | null;
@@ -94,7 +95,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
       if (!params.reboot && (await domain.state()) === 'off') await domain.run('start');
     }
     if (!hasOnlyFormerMembers(directory)) refuseUsed(directory);
-    const findings = new Findings(params.reboot, params.drop);
+    const findings = new Findings(params.reboot, params.consent.drop);
     const plan = await planProtection(
       domain,
       info,
@@ -104,7 +105,7 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
     );
     for (const line of [...(plan === null ? [] : describePlan(plan)), ...findings.differences.lines()])
       output.out(line);
-    refuseObstacles(findings.obstacles, output);
+    await requireConsent(findings.differences, findings.obstacles, params.consent, output);
     assert(plan !== null, 'a domain without obstacles has a plan');
     if (params.check) {
       for (const line of await estimateCost(domain, plan.spec)) output.out(line);

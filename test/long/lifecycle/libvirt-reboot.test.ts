@@ -1,15 +1,18 @@
 /** The ways from and to libvirt that boot the guest. */
-import { writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
 
+import { guestAddress } from '../../../cluster/demo/libvirt-host.js';
+import { quoted } from '../../../src/lib/shell.js';
 import { Shop } from '../../support/libvirt.js';
 import { whyNoNamespaces } from '../../support/network.js';
 
 const timeout = 900_000;
 const options = { skip: whyNoNamespaces() ?? false, timeout };
-t.setTimeout(2 * timeout);
+t.setTimeout(3 * timeout);
 
 void t.test('a reboot replaces only the obstacle, and the domain gets it back', options, async (t) => {
   const shop = await Shop.start(t, '--graphics', 'none', '--video', 'vmvga');
@@ -54,3 +57,18 @@ void t.test(
     t.equal(await shop.recall(), 'before the reboot');
   },
 );
+
+void t.test('protect gives up port isolation only by name, or after an answer', options, async (t) => {
+  const shop = await Shop.start(t, '--graphics', 'none', '--xml', './devices/interface/port/@isolated=yes');
+  const address = ['--address', `${guestAddress}/24`];
+  const answer = (input: string): unknown => {
+    const command = shop.commandBesideTap(address).map(quoted).join(' ');
+    return spawnSync('script', ['--return', '--command', command, '/dev/null'], { input, encoding: 'utf8' });
+  };
+  t.match(await shop.protect(), { status: 8, out: /would lose the port isolation .*--drop isolation$/m });
+  t.match(await shop.protect(['--check', '--drop', 'isolation']), { status: 0 });
+  t.match(answer('no\n'), { stdout: /would lose the port isolation[^]*nothing was changed/ });
+  t.notOk(existsSync(shop.host.cluster));
+  t.match(answer('drop\n'), { status: 0, stdout: /PROTECTED/ });
+  t.ok(await shop.counts(), 'the connection has survived');
+});
