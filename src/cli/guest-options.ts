@@ -13,7 +13,7 @@ const firmwares = ['bios', 'uefi'] as const;
 export const guestOptions = {
   memory: { type: 'string', value: 'SIZE', help: "the VM's memory, like 512M or 1.5G [1G]" },
   cpus: { type: 'string', value: 'N', help: 'its vCPUs [1]' },
-  firmware: { type: 'string', choices: firmwares, help: 'its firmware [bios; uefi if the disk needs it]' },
+  firmware: { type: 'string', choices: firmwares, help: 'its firmware [bios; uefi if the image needs it]' },
   machine: { type: 'string', choices: chipsets, help: 'its chipset [i440fx]' },
   'secure-boot': { type: 'boolean', help: "Secure Boot with Microsoft's keys; implies uefi and q35" },
   tpm: { type: 'boolean', help: 'a TPM 2.0' },

@@ -2,13 +2,12 @@
 import { statSync } from 'node:fs';
 
 import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
 import { imageFormats } from '../lib/file-kinds.js';
 import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
 import { identify, plainImage, realPath } from './inputs.js';
 import type { PlainImage } from './inputs.js';
-import { layoutBytes, loaderArchitectures, readLayout } from './partitions.js';
+import { espScanBytes, layoutBytes, loaderArchitectures, readLayout } from './partitions.js';
 import type { DiskLayout } from './partitions.js';
 import { checkLength, checkMetadata, imageInfo, namedFiles, readExtent } from './qemu-image.js';
 import type { ImageFile, ImageInfo } from './qemu-image.js';
@@ -26,9 +25,6 @@ interface Layer {
   readonly image: ImageFile;
   readonly info: ImageInfo;
 }
-
-/** The directory of default boot loaders is among the first that are created. */
-const espScanBytes = 32 * mebibyte;
 
 /** Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED. */
 export async function checkImage(file: DiskFile, context: ImportContext): Promise<CheckedImage> {

@@ -25,6 +25,9 @@ interface Partition extends Extent {
 /** Enough for a GPT with the usual 128 entries, wherever its tool has put them. */
 export const layoutBytes = 1024 * 1024;
 
+/** The directory of default boot loaders is among the first that are created. */
+export const espScanBytes = 32 * 1024 * 1024;
+
 const espTypes = ['ef', 'c12a7328-f81f-11d2-ba4b-00a0c93ec93b'];
 
 /** Windows boots a GPT disk by UEFI only, whatever its first sector holds. */

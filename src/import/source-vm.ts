@@ -37,6 +37,8 @@ export interface SourceCdrom {
   readonly path: string | null;
 }
 
+export type Firmware = 'bios' | 'uefi';
+
 export interface DirectKernel {
   readonly kernel: string;
   readonly initrd: string | null;
@@ -51,7 +53,7 @@ export interface SourceVm {
   readonly cpuModel: string | null;
   /** QEMU's machine type, such as `pc-q35-8.2`. */
   readonly machine: string | null;
-  readonly firmware: 'bios' | 'uefi' | null;
+  readonly firmware: Firmware | null;
   readonly uefiVariables: DiskFile | null;
   /** The path of its UEFI firmware. */
   readonly uefiCode: string | null;

@@ -108,20 +108,8 @@ function identifyMarkup(text: string): FileKind {
   return /<domain\b/.test(text) ? { kind: 'domain' } : other('an XML document');
 }
 
-function readAt(file: number, position: number, length: number): Buffer {
+/** Shorter at the end of the file. */
+export function readAt(file: number, position: number, length: number): Buffer {
   const buffer = Buffer.alloc(length);
   return buffer.subarray(0, readSync(file, buffer, 0, length, position));
-}
-
-/** El Torito puts its boot record into sector 17 of an ISO image. Errors: those of the file system. */
-export function isBootableIso(path: string): boolean {
-  const isoSectorBytes = 2048;
-  const sector = Buffer.alloc(isoSectorBytes);
-  const file = openSync(path, 'r');
-  try {
-    readSync(file, sector, 0, sector.length, 17 * isoSectorBytes);
-    return sector.includes('EL TORITO SPECIFICATION');
-  } finally {
-    closeSync(file);
-  }
 }

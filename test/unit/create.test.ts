@@ -133,7 +133,7 @@ t.test('an installer boots after the empty disk', async (t) => {
   shell(
     place,
     `mkdir cd; head -c 2048 /dev/zero >cd/boot; genisoimage -quiet -o data.iso cd
-     genisoimage -quiet -b boot -no-emul-boot -o installer.iso cd`,
+     genisoimage -quiet -b boot -no-emul-boot -o installer.iso cd; genisoimage -quiet -e boot -no-emul-boot -o uefi.iso cd`,
   );
   const [directory, iso] = [join(place, 'c'), join(place, 'installer.iso')];
   t.match(await create(directory, '--iso', iso, '--disk', '1G', '--dhcp'), {
@@ -141,6 +141,13 @@ t.test('an installer boots after the empty disk', async (t) => {
     err: /--dhcp is for/,
   });
   t.match(await create(directory, '--iso', join(place, 'data.iso'), '--disk', '1G'), { err: /not bootable/ });
+  t.match(await create(directory, '--iso', iso, '--disk', '1G', '--secure-boot'), {
+    err: /boots only by BIOS/,
+  });
+  t.match(await create(directory, '--iso', join(place, 'uefi.iso'), '--disk', '1G', '--check'), {
+    status: 0,
+    out: /^machine: .*UEFI$/m,
+  });
   t.match(await create(directory, '--iso', iso, '--disk', '1G', '--machine', 'q35'), { status: 0 });
   const digest = shell(place, 'sha256sum installer.iso').slice(0, 64);
   t.match(loadConfig(directory).vm, {

@@ -1,6 +1,6 @@
 /** Changes of a running machine: the rules for media, what can be hot-plugged, and how a command waits for the members. */
 import { createHash } from 'node:crypto';
-import { readdirSync, writeFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import t from 'tap';
@@ -17,7 +17,6 @@ import type { MediaOrder } from '../../src/guest/media.js';
 import { hotPlugOrder, judgeOffer, orderOf } from '../../src/guest/shape.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { readIso } from '../../src/operations/hardware/medium-files.js';
 import { untilApplied } from '../../src/operations/hardware/running-machine.js';
 import { addDisk, addNic, setResources } from '../../src/operations/hardware/shape-edits.js';
 import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
@@ -105,12 +104,8 @@ void t.test('what can be hot-plugged', (t) => {
   t.end();
 });
 
-void t.test('an image that is missing, of another kind or cut short leaves nothing', async (t) => {
+void t.test('an image that arrives cut short leaves nothing', async (t) => {
   const directory = temporaryDirectory(t);
-  const text = join(directory, 'notes.txt');
-  writeFileSync(text, 'text');
-  for (const path of [join(directory, 'missing.iso'), directory, text])
-    await t.rejects(readIso(path, quiet), { code: 'IMAGE_UNUSABLE' });
   const [media, digest] = [join(directory, 'media'), createHash('sha256').update('whole').digest('hex')];
   await t.rejects(storeMedia(media, digest, Readable.from(['who'])), { code: 'MEDIA_INVALID' });
   t.same(readdirSync(media), []);

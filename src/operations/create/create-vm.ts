@@ -8,8 +8,9 @@ import { makeSeed, seedMiB } from '../../import/cloud-init-seed.js';
 import type { CloudInit } from '../../import/cloud-init-seed.js';
 import type { ImportContext } from '../../import/context.js';
 import { readImages } from '../../import/inputs.js';
-import { checkInstaller } from '../../import/installer.js';
+import { checkIso, requireBootable } from '../../import/iso-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
+import type { Firmware } from '../../import/source-vm.js';
 import { assert } from '../../lib/assert.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
@@ -19,7 +20,6 @@ import type { ClusterSpec } from './create.js';
 import { fitFlash, noFlash } from './firmware.js';
 import type { Flash } from './firmware.js';
 import { fitBoot } from './import-boot.js';
-import type { Firmware } from './import-boot.js';
 import { checkDisks, defaultMemoryMiB } from './import.js';
 import type { VmChoices } from './import.js';
 import { makeVm, mediumOf } from './new-vm.js';
@@ -83,12 +83,15 @@ async function planCloudImage(
 async function planInstaller(path: string, params: CreateParams, context: ImportContext): Promise<VmPlan> {
   if (params.diskSizesMiB.length === 0)
     throw new FalconError('USAGE', '--iso needs --disk SIZE: the disk to install on');
-  const file = { path: resolve(path), label: path };
-  await checkInstaller(file, context);
-  const medium = await mediumOf(file, context);
-  const { hardware, media } = await newFlash(params.firmware, params, context);
+  const iso = checkIso({ path: resolve(path), label: path });
+  const needsUefi = params.firmware === null && iso.firmwares.join() === 'uefi';
+  if (needsUefi) context.differences.changed(`the VM gets UEFI, because ${path} cannot boot by BIOS`);
+  const firmware = params.firmware ?? (needsUefi ? 'uefi' : 'bios');
+  requireBootable(iso, firmware);
+  const medium = await mediumOf(iso, context);
+  const { hardware, media } = await newFlash(firmware, params, context);
   // The firmware skips the empty disk, so the installer boots only until there is a system.
-  const vm = vmSection(params, params.firmware ?? 'bios', disksOf(params.diskSizesMiB, params), {
+  const vm = vmSection(params, firmware, disksOf(params.diskSizesMiB, params), {
     ...hardware,
     cdroms: [{ name: 'cdrom0', bus: 'sata', image: medium.digest }],
     bootOrder: ['disk0', 'cdrom0'],
@@ -96,11 +99,7 @@ async function planInstaller(path: string, params: CreateParams, context: Import
   return { vm, contents: () => Promise.resolve([]), media: [medium, ...media], importedCpu: null };
 }
 
-async function newFlash(
-  firmware: Firmware | null,
-  choices: VmChoices,
-  context: ImportContext,
-): Promise<Flash> {
+async function newFlash(firmware: Firmware, choices: VmChoices, context: ImportContext): Promise<Flash> {
   return firmware === 'uefi'
     ? fitFlash({ uefiCode: null, secureBoot: false }, choices, null, context)
     : noFlash;

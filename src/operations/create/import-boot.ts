@@ -7,14 +7,12 @@ import { checkImage, inspectBootDisk } from '../../import/image-check.js';
 import type { CheckedImage } from '../../import/image-check.js';
 import { convertImage } from '../../import/qemu-image.js';
 import { refuse } from '../../import/refusal.js';
-import type { DirectKernel, DiskFile, SourceVm } from '../../import/source-vm.js';
+import type { DirectKernel, DiskFile, Firmware, SourceVm } from '../../import/source-vm.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Cdrom } from '../../lib/hardware.js';
 import { mediumOf } from './new-vm.js';
 import type { Medium } from './new-vm.js';
-
-export type Firmware = 'bios' | 'uefi';
 
 export interface FittedBoot {
   /** Fields of the `vm` section. */

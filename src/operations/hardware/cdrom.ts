@@ -31,7 +31,8 @@ export async function insertMedium(
   { drive, iso }: DriveChoice & { readonly iso: string },
   output: Output,
 ): Promise<MediumChanged> {
-  return change(await openWhereItIs(directory, output), drive, await readIso(iso, output), output);
+  const cluster = await openWhereItIs(directory, output);
+  return change(cluster, drive, await readIso(cluster.config, iso, 'insert', output), output);
 }
 
 /** Errors: those of `change`. */

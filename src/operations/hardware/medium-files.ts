@@ -4,18 +4,19 @@ import { basename, join, resolve } from 'node:path';
 
 import { sha256Of, storeMedia } from '../../adapters/qemu/media.js';
 import { mediaDirectory, nodeNamed } from '../../api/directory/cluster.js';
+import type { ClusterConfig } from '../../api/config/config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { sendMedium } from '../../hosts/media-delivery.js';
 import type { MediumFile } from '../../hosts/media-delivery.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import { checkIso, requireBootable, whyUnbootable } from '../../import/iso-image.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
-import { identifyFile } from '../../lib/file-kinds.js';
 import { mediaOf } from '../../lib/hardware.js';
-import { escapeControls } from '../../lib/one-line.js';
+import { escapeControls, oneLine } from '../../lib/one-line.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Output } from '../output.js';
 
@@ -24,13 +25,25 @@ export interface IsoImage extends MediumFile {
   readonly bytes: number;
 }
 
-/** Errors: IMAGE_UNUSABLE. */
-export async function readIso(given: string, output: Output): Promise<IsoImage> {
+/**
+ * `purpose`: a disc that is only inserted need not boot, so one for the other firmware gets a warning. Errors: IMAGE_UNUSABLE.
+ */
+export async function readIso(
+  { vm }: Pick<ClusterConfig, 'vm'>,
+  given: string,
+  purpose: 'boot' | 'insert',
+  output: Output,
+): Promise<IsoImage> {
   const path = resolve(given);
+  const iso = checkIso({ path, label: given });
+  // A VM that boots a kernel directly has SeaBIOS.
+  const firmware = vm.kind === 'qemu' && vm.firmware === 'uefi' ? 'uefi' : 'bios';
+  if (purpose === 'boot') requireBootable(iso, firmware);
+  const why = iso.firmwares.length === 0 ? null : whyUnbootable(iso, firmware);
+  if (why !== null) output.say(oneLine(`warning: ${why}; the guest can still read it`));
   try {
     const facts = statSync(path);
     if (!facts.isFile()) throw new Error('it is not a regular file');
-    if (identifyFile(path).kind !== 'iso') throw new Error('it is not an ISO image');
     const image = await new Progress(output).during(`reading ${given}`, sha256Of(path));
     const label = escapeControls(basename(path)).slice(0, bounds.mediumLabelMaxChars);
     return { path, image, label, bytes: facts.size };

@@ -4,7 +4,6 @@ import type { StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
-import { isBootableIso } from '../../lib/file-kinds.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { readIso, withImageOnHosts } from '../hardware/medium-files.js';
 import { findParticipants, untilApplied } from '../hardware/running-machine.js';
@@ -25,8 +24,7 @@ export interface RescueParams extends RestartOrder {
  */
 export async function bootRescue(directory: string, params: RescueParams, output: Output): Promise<void> {
   const cluster = await openWhereItIs(directory, output);
-  const iso = await readIso(params.iso, output);
-  if (!isBootableIso(iso.path)) throw new FalconError('IMAGE_UNUSABLE', `${params.iso} is not bootable`);
+  const iso = await readIso(cluster.config, params.iso, 'boot', output);
   const { primary, present, absent } = await findParticipants(cluster);
   const medium = { image: iso.image, label: iso.label };
   await withImageOnHosts(
