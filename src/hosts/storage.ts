@@ -1,6 +1,7 @@
 /** A node's folder on the storage that `nodes[].storage` names: how it is made, filled by another machine, and removed. */
 import { execFileSync } from 'node:child_process';
-import { chmodSync, existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, existsSync, mkdirSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
+import { resolve } from 'node:path';
 
 import { freeBytes } from '../adapters/host-facts.js';
 import type { NodeConfig } from '../api/config/config.js';
@@ -16,6 +17,9 @@ import { renameAside } from '../lib/rename-aside.js';
 export function freeMiBOf(storage: string): number {
   if (statSync(storage, { throwIfNoEntry: false })?.isDirectory() !== true)
     throw new FalconError('USAGE', `--storage: there is no directory ${storage}`);
+  const real = realpathSync(storage);
+  if (real !== resolve(storage))
+    throw new FalconError('USAGE', `--storage: ${storage} is behind a symbolic link; name ${real} instead`);
   requirePrivate(`${storage}/any`);
   return Math.floor(freeBytes(storage) / mebibyte);
 }

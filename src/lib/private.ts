@@ -58,6 +58,7 @@ export function whyNotPrivate(path: string, self: MappedOwner | null = null): st
     const inside = depth < names.length ? `, which ${path} is in` : '';
     const folder = lstatSync(at, { throwIfNoEntry: false });
     if (folder === undefined) return null;
+    if (folder.isSymbolicLink()) return `${at} is a symbolic link${inside}`;
     if (!folder.isDirectory()) return `${at} is no folder${inside}`;
     const isOwn = folder.uid === self?.uid && folder.dev === self.dev;
     if (!isOwn && !isTrusted(folder.uid)) return `${at} belongs to user ${folder.uid}${inside}`;

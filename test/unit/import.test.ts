@@ -8,6 +8,7 @@ import {
   readdirSync,
   readFileSync,
   statSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
@@ -178,6 +179,11 @@ t.test('--check lists the losses and makes nothing; a script has to name them', 
   mkdirSync(storage);
   t.match(await run('--storage', storage), { status: 8, out: /^the VM would lose hostpci0/m });
   t.same(readdirSync(place, { recursive: true }).sort(), ['raw', 'tank', 'vm.conf']);
+  symlinkSync(storage, join(place, 'link'));
+  t.match(await run('--storage', join(place, 'link')), {
+    status: 2,
+    err: /symbolic link; name \S+tank instead/,
+  });
   t.match(await run('--storage', storage, '--drop', 'hostpci0'), { status: 0, out: /^dropped: hostpci0/m });
   t.match(readdirSync(storage, { recursive: true }).join(), /disk0\.raw/);
   t.notOk(existsSync(join(directory, 'h1/disks/disk0.raw')));

@@ -32,7 +32,7 @@ t.test('what others can write, or is a link, is not', (t) => {
   chmodSync(open, 0o1777);
   t.equal(whyNotPrivate(inside), null, 'as in /tmp, where nobody removes what is not his');
   symlinkSync(inside, link);
-  t.match(whyNotPrivate(link), `${link} is no folder`);
+  t.match(whyNotPrivate(link), `${link} is a symbolic link`);
   t.equal(
     codeOf(() => makePrivate(link)),
     'NOT_PRIVATE',
