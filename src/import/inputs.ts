@@ -8,7 +8,7 @@ import { identifyFile } from '../lib/file-kinds.js';
 import type { FileKind, ImageFormat } from '../lib/file-kinds.js';
 import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
-import { readOvf } from './ovf.js';
+import { dropFile, readOvf } from './ovf.js';
 import { imageInfo, namedFiles } from './qemu-image.js';
 import { refuse } from './refusal.js';
 import { vmOfImages } from './source-vm.js';
@@ -38,7 +38,7 @@ export async function readImages(
   for (const file of await withoutParts(given, context)) {
     const found = await unwrap(file, context, 0);
     if ('image' in found) images.push(found.image);
-    else if (paths.length === 1) return readOvf(found.ovf, context);
+    else if (paths.length === 1) return readPackage(found.ovf, context);
     else throw new FalconError('USAGE', `${file.label} describes a whole VM, so it must be the only IMAGE`);
   }
   if (images.length === 0) refuse('the images name each other as backing files');
@@ -70,6 +70,14 @@ export function realPath(path: string): string {
   } catch {
     return path;
   }
+}
+
+async function readPackage(descriptor: NamedFile, context: ImportContext): Promise<SourceVm> {
+  const { vm, unclaimed } = await readOvf(descriptor, context);
+  if (unclaimed.length === 0) return vm;
+  for (const file of await withoutParts([...vm.disks.map(({ file }) => file), ...unclaimed], context))
+    if (unclaimed.includes(file)) dropFile(file, vm, context.differences);
+  return vm;
 }
 
 async function unwrap(file: DiskFile, context: ImportContext, layers: number): Promise<Unwrapped> {

@@ -1,82 +1,116 @@
-/** Reads an OVF descriptor (DMTF DSP0243), with the extensions in which VMware and VirtualBox name the firmware. */
-import { statSync, truncateSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+/**
+ * Reads an OVF descriptor (DMTF DSP0243), with the extensions of VMware, VirtualBox and oVirt.
+ * Whatever the readers do not take or knowingly ignore is listed as dropped.
+ */
+import { basename } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
-import { normalizeMac } from '../lib/typed-values.js';
 import type { ImportContext } from './context.js';
 import type { Differences } from './differences.js';
+import { lossName, OvfStorage, readDrives, unitBytes } from './ovf-drives.js';
+import { isTrue, readItems } from './ovf-items.js';
+import type { ItemKind, OvfItem } from './ovf-items.js';
+import { readNics } from './ovf-nics.js';
 import { OvfPackage } from './ovf-package.js';
 import { refuse } from './refusal.js';
 import { vmOfImages } from './source-vm.js';
-import type { DiskFile, SourceDisk, SourceNic, SourceVm } from './source-vm.js';
+import type { DiskFile, SourceVm } from './source-vm.js';
 import type { NamedFile } from './unpack.js';
 import { readXml, wholeNumber } from './xml.js';
 import type { XmlElement } from './xml.js';
 
-/** ResourceType of CIM_ResourceAllocationSettingData. */
-const resources = {
-  cpu: ['3'],
-  memory: ['4'],
-  controller: ['5', '6', '20'],
-  nic: ['10'],
-  cdrom: ['15', '16'],
-  disk: ['17', '31'],
-} as const;
+export interface OvfVm {
+  readonly vm: SourceVm;
+  /** The package's files that no device has. One may still be an extent or a backing file of a disk. */
+  readonly unclaimed: readonly DiskFile[];
+}
 
-/** Errors: IMAGE_UNUSABLE, INTERRUPTED. */
-export async function readOvf(descriptor: NamedFile, context: ImportContext): Promise<SourceVm> {
+type Platform = Pick<SourceVm, 'firmware' | 'machine' | 'secureBoot' | 'uuid' | 'rtc'>;
+
+/** Texts for people, and oVirt's records of the VM's history. */
+const bookkeeping = new Set([
+  ...[
+    'Info',
+    'Name',
+    'Description',
+    'Comment',
+    'AnnotationSection',
+    'EulaSection',
+    'NetworkSection',
+    'Strings',
+  ],
+  ...[
+    'CreationDate',
+    'ExportDate',
+    'BootTime',
+    'StopTime',
+    'Downtime',
+    'Generation',
+    'CreatedByUserId',
+    'Origin',
+  ],
+  ...['TemplateId', 'OriginalTemplateId', 'OriginalTemplateName', 'IsInitilized', 'app_list', 'quota_id'],
+]);
+
+/** By oVirt's BiosType. */
+const biosTypes: readonly Partial<Platform>[] = [
+  { machine: 'pc', firmware: 'bios' },
+  { machine: 'q35', firmware: 'bios' },
+  { machine: 'q35', firmware: 'uefi' },
+  { machine: 'q35', firmware: 'uefi', secureBoot: true },
+];
+
+/** oVirt's types of devices that every VM gets as it needs them. */
+const builtIn = /^(rng|controller)$/;
+
+const tpmKeys = 'the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key';
+
+/** Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED. */
+export async function readOvf(descriptor: NamedFile, context: ImportContext): Promise<OvfVm> {
   const { differences } = context;
   const envelope = readXml(descriptor, 'an OVF descriptor');
   const system = onlySystem(envelope, descriptor.label);
-  const items = hardwareItems(envelope, system, differences);
-  const ofKind = (kind: keyof typeof resources): XmlElement[] =>
-    items.filter((item) => (resources[kind] as readonly string[]).includes(field(item, 'ResourceType')));
+  const hardware = system.child('VirtualHardwareSection');
+  const virtualBox = system.child('Machine')?.child('Hardware') ?? null;
+  const { items, optional } = readItems(envelope, hardware, differences);
+  const ofKind = (kind: ItemKind): OvfItem[] => items.filter((item) => item.kind === kind);
   const platform = readPlatform(system, differences);
 
   const ovfPackage = new OvfPackage(descriptor);
-  const files = referencedFiles(envelope, ovfPackage);
-  await ovfPackage.verify([...files.values()], context);
-  const disks = inBusOrder(ofKind('disk'), ofKind('controller')).map(({ item, bus }, index): SourceDisk => ({
-    name: `disk${index}`,
-    file: diskFile(item, envelope, files, context),
-    bus,
-    serial: null,
-  }));
-  if (disks.length === 0) refuse(`${descriptor.label} describes no disk`);
-
-  const known: readonly string[] = Object.values(resources).flat();
-  for (const item of items.filter((one) => !known.includes(field(one, 'ResourceType')))) {
-    const what = field(item, 'ElementName') || field(item, 'Caption') || field(item, 'Description');
-    const subtype = field(item, 'ResourceSubType');
-    if (/vtpm$/i.test(subtype)) differences.lost('tpm', what);
-    else if (/pcipassthrough$/i.test(subtype)) differences.lost('hostdev', what);
-    else differences.dropped(what);
-  }
-  const cdroms = ofKind('cdrom').map((item, index) => ({
-    name: `cdrom${index}`,
-    bus: 'sata',
-    path: files.get(/\/file\/(.+)$/s.exec(field(item, 'HostResource'))?.[1] ?? '')?.path ?? null,
-  }));
-  const [[cpu], [memory]] = [ofKind('cpu'), ofKind('memory')];
-  return {
-    ...vmOfImages([]),
-    ...platform,
-    cpus: cpu === undefined ? null : wholeNumber(field(cpu, 'VirtualQuantity'), 'the number of CPUs'),
+  const storage = new OvfStorage(envelope, ovfPackage);
+  await ovfPackage.verify(storage.files, context);
+  const bootIds = system.children('BootOrderSection').flatMap((one) => one.attribute('instanceId') ?? []);
+  const drives = await readDrives({ items, storage, bootIds }, context);
+  if (drives.disks.length === 0) refuse(`${descriptor.label} describes no disk`);
+  for (const item of optional) storage.claim(item);
+  for (const item of ofKind('other')) dropItem(item.done(), storage, differences);
+  if (!/^(none)?$/i.test(virtualBox?.child('TrustedPlatformModule')?.attribute('type') ?? ''))
+    differences.lost('tpm', tpmKeys);
+  const [cpu, memory] = [lastOf(ofKind('cpu'), differences), lastOf(ofKind('memory'), differences)];
+  const vm = {
+    ...{ ...vmOfImages([]), ...platform, ...drives },
+    cpus: cpu === undefined ? null : cpuCount(cpu),
     memoryMiB: memory === undefined ? null : Math.ceil(memoryBytes(memory) / mebibyte),
-    disks,
-    cdroms,
-    nics: readNics(ofKind('nic'), system),
+    nics: readNics(ofKind('nic'), virtualBox, differences),
   };
+  const unclaimed = storage.unclaimed(differences);
+  noteUnread(envelope, differences);
+  return { vm, unclaimed };
 }
 
-function field(item: XmlElement, name: string): string {
-  return item.child(name)?.text ?? '';
+/** For a file of `unclaimed` that is no part of a disk. VMware also exports a BIOS's settings as nvram. */
+export function dropFile({ path, label }: NamedFile, { firmware }: SourceVm, differences: Differences): void {
+  if (firmware === 'uefi' && /nvram/i.test(basename(path)))
+    differences.lost('nvram', `its UEFI variables, as ${label} is in the old hypervisor's format`);
+  else differences.dropped(`${label}, which no device has`);
 }
 
 function onlySystem(envelope: XmlElement, label: string): XmlElement {
-  const systems = (envelope.child('VirtualSystemCollection') ?? envelope).children('VirtualSystem');
+  const within = (parent: XmlElement): XmlElement[] => [
+    ...parent.children('VirtualSystem'),
+    ...parent.children('VirtualSystemCollection').flatMap(within),
+  ];
+  const systems = within(envelope);
   const [system] = systems;
   if (system === undefined) refuse(`${label} describes no VM`);
   if (systems.length > 1)
@@ -84,29 +118,8 @@ function onlySystem(envelope: XmlElement, label: string): XmlElement {
   return system;
 }
 
-/** An appliance may come in several sizes. The default one is taken. */
-function hardwareItems(envelope: XmlElement, system: XmlElement, differences: Differences): XmlElement[] {
-  const options = envelope.child('DeploymentOptionSection')?.children('Configuration') ?? [];
-  const chosen = (options.find((one) => one.attribute('default') === 'true') ?? options[0])?.attribute('id');
-  if (options.length > 1) differences.warning(`of ${options.length} deployment options, ${chosen} was taken`);
-  const section = system.child('VirtualHardwareSection');
-  const items = ['Item', 'StorageItem', 'EthernetPortItem']
-    .flatMap((name) => section?.children(name) ?? [])
-    .filter((item) => ['normal', null].includes(item.attribute('bound')))
-    .filter(
-      (item) =>
-        item
-          .attribute('configuration')
-          ?.split(/\s+/)
-          .includes(chosen ?? '') ?? true,
-    );
-  if (items.length > bounds.importMembersMax) refuse(`the OVF descriptor lists ${items.length} devices`);
-  // A later item with the same id overrides an earlier one.
-  return [...new Map(items.map((item, index) => [field(item, 'InstanceID') || `#${index}`, item])).values()];
-}
-
-function readPlatform(system: XmlElement, differences: Differences): Pick<SourceVm, 'firmware' | 'rtc'> {
-  const section = system.child('OperatingSystemSection');
+function readPlatform(system: XmlElement, differences: Differences): Platform {
+  const section = system.child('OperatingSystemSection')?.done();
   const os =
     section?.attribute('osType') ??
     section?.child('OSType')?.text ??
@@ -115,128 +128,75 @@ function readPlatform(system: XmlElement, differences: Differences): Pick<Source
   if (/^arm-|_arm64$|aarch64/i.test(os))
     refuse(`the appliance is for ARM (${os}), and Falcon runs x86 guests only`);
   const hardware = system.child('VirtualHardwareSection');
-  const settings = new Map(
-    (hardware?.children('Config') ?? []).map((one) => [one.attribute('key'), one.attribute('value')]),
-  );
-  if (
-    ['bootOptions.efiSecureBootEnabled', 'uefi.secureBoot.enabled'].some(
-      (key) => settings.get(key) === 'true',
-    )
-  )
+  const setting = (key: string): string | null =>
+    ['Config', 'ExtraConfig']
+      .flatMap((name) => hardware?.select(name, (one) => one.attribute('key') === key) ?? [])
+      .at(-1)
+      ?.attribute('value') ?? null;
+  if (['bootOptions.efiSecureBootEnabled', 'uefi.secureBoot.enabled'].map(setting).some(isTrue))
     differences.dropped('Secure Boot (--secure-boot turns it on, with the default keys)');
-  const virtualBox = system.child('Machine')?.child('Hardware');
-  const firmware = settings.get('firmware') ?? virtualBox?.child('Firmware')?.attribute('type') ?? null;
-  const properties = system.children('ProductSection').flatMap((product) => product.children('Property'));
+  const firmware =
+    setting('firmware') ??
+    system.child('Machine')?.child('Hardware')?.child('Firmware')?.attribute('type') ??
+    null;
+  const properties = system.children('ProductSection').flatMap((one) => one.done().children('Property'));
   if (properties.length > 0)
     differences.dropped(`the OVF environment, so the guest gets none of its ${properties.length} properties`);
-  if ((hardware?.children('ExtraConfig').length ?? 0) > 0 || virtualBox != null)
-    differences.dropped("settings specific to the old hypervisor, and the VM's UUID and UEFI variables");
+  const isOvirt = /^ENGINE\b/.test(hardware?.child('System')?.done().child('VirtualSystemType')?.text ?? '');
+  const id = system.attribute('id')?.toLowerCase() ?? '';
+  const [biosType, machine] = [
+    system.child('BiosType')?.text ?? '',
+    system.child('CustomEmulatedMachine')?.text ?? '',
+  ];
   return {
+    ...{ machine: null, secureBoot: false },
     firmware: firmware === null ? null : /^efi/i.test(firmware) ? 'uefi' : 'bios',
+    ...(/^\d$/.test(biosType) && biosTypes[Number(biosType)]),
+    ...(machine !== '' && { machine }),
+    uuid: isOvirt && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/.test(id) ? id : null,
     rtc: /^win/i.test(os) ? 'localtime' : 'utc',
   };
 }
 
-/** By id. */
-function referencedFiles(envelope: XmlElement, ovfPackage: OvfPackage): Map<string, NamedFile> {
-  const references = envelope.child('References')?.children('File') ?? [];
-  if (references.length > bounds.importMembersMax)
-    refuse(`the OVF descriptor lists ${references.length} files`);
-  const entries = references.map((element) => {
-    const reference = element.attribute('href') ?? '';
-    if (element.attribute('chunkSize') !== null)
-      refuse(`${reference} is split into chunks; join them with cat and import the result`);
-    const file = ovfPackage.file(reference);
-    const [found, declared] = [statSync(file.path).size, Number(element.attribute('size') ?? 0)];
-    if (found < declared) refuse(`${file.label} is incomplete: it has ${found} of ${declared} bytes`);
-    return [element.attribute('id') ?? '', file] as const;
-  });
-  return new Map(entries);
+/** A device that Falcon lacks. oVirt names its kind in Type and Device, and VMware in the subtype. */
+function dropItem(item: OvfItem, storage: OvfStorage, differences: Differences): void {
+  const kinds = ['ResourceSubType', 'Type', 'Device'].map((name) => item.field(name));
+  const is = (pattern: RegExp): boolean => kinds.some((kind) => pattern.test(kind));
+  const { file } = storage.claim(item);
+  if (is(/tpm$/i)) differences.lost('tpm', tpmKeys);
+  else if (is(/pcipassthrough$|^hostdev$/i)) differences.lost('hostdev', item.name);
+  else if (file !== undefined) {
+    const name = /nvram/i.test(basename(file.path)) ? 'nvram' : lossName(file.id);
+    differences.lost(name, `${item.name} and its data in ${file.label}`);
+  } else if (!is(builtIn)) differences.dropped(item.name);
 }
 
-/** By controller, then by unit: the order in which the firmware tries them. */
-function inBusOrder(
-  disks: readonly XmlElement[],
-  controllers: readonly XmlElement[],
-): { readonly item: XmlElement; readonly bus: string }[] {
-  return disks
-    .map((item) => {
-      const position = controllers.findIndex((one) => field(one, 'InstanceID') === field(item, 'Parent'));
-      return {
-        item,
-        position,
-        unit: Number(field(item, 'AddressOnParent')),
-        bus: busOf(controllers[position]),
-      };
-    })
-    .sort((a, b) => a.position - b.position || a.unit - b.unit);
+function lastOf(items: readonly OvfItem[], differences: Differences): OvfItem | undefined {
+  for (const item of items.slice(0, -1))
+    differences.dropped(`${item.done().name}, which a later item replaces`);
+  return items.at(-1);
 }
 
-function busOf(controller: XmlElement | undefined): string {
-  if (controller === undefined) return 'virtio-blk';
-  const [type, model] = [field(controller, 'ResourceType'), field(controller, 'ResourceSubType')];
-  if (/virtio/i.test(model)) return 'virtio-scsi';
-  if (/nvme/i.test(model)) return 'nvme';
-  return type === '5' ? 'ide' : type === '6' ? `${model} SCSI`.trim() : 'sata';
+/** Older releases of oVirt write only the topology. */
+function cpuCount(item: OvfItem): number {
+  const what = 'the number of CPUs';
+  const [quantity, sockets] = [item.field('VirtualQuantity'), item.field('num_of_sockets')];
+  if (quantity !== '' || sockets === '') return wholeNumber(quantity, what);
+  const factors = [sockets, item.field('cpu_per_socket') || '1', item.field('threads_per_cpu') || '1'];
+  return factors.reduce((product, factor) => product * wholeNumber(factor, what), 1);
 }
 
-function diskFile(
-  item: XmlElement,
-  envelope: XmlElement,
-  files: ReadonlyMap<string, NamedFile>,
-  { scratch }: ImportContext,
-): DiskFile {
-  const resource = field(item, 'HostResource');
-  const [, kind, id] = /\/(disk|file)\/(.+)$/s.exec(resource) ?? [];
-  const disk = envelope
-    .child('DiskSection')
-    ?.children('Disk')
-    .find((one) => kind === 'disk' && one.attribute('diskId') === id);
-  if (disk?.attribute('parentRef') != null) refuse(`the disk ${id} holds only the changes to another disk`);
-  const reference = kind === 'file' ? id : disk?.attribute('fileRef');
-  if (disk !== undefined && reference === null) return blankDisk(disk, scratch.folder());
-  const file = files.get(reference ?? '');
-  if (file === undefined) refuse(`the OVF descriptor has no file for its disk ${resource}`);
-  return { ...file, format: null, companions: [...files.values()].map(({ path }) => path) };
+function memoryBytes(item: OvfItem): number {
+  const count = wholeNumber(item.field('VirtualQuantity'), 'the size of memory');
+  return count * unitBytes(item.field('AllocationUnits') || 'MegaBytes');
 }
 
-/** A disk without a file starts empty. */
-function blankDisk(disk: XmlElement, folder: string): DiskFile {
-  const label = `the empty disk ${disk.attribute('diskId')}`;
-  const count = wholeNumber(disk.attribute('capacity') ?? '', `the capacity of ${label}`);
-  const bytes = count * unitBytes(disk.attribute('capacityAllocationUnits') ?? 'byte');
-  const path = join(folder, 'blank');
-  try {
-    writeFileSync(path, '');
-    truncateSync(path, bytes);
-  } catch (error) {
-    refuse(`${label} cannot be created with ${bytes} bytes`, error);
-  }
-  return { path, label, format: 'raw', companions: [], isBlank: true };
-}
-
-function memoryBytes(item: XmlElement): number {
-  const count = wholeNumber(field(item, 'VirtualQuantity'), 'the size of memory');
-  return count * unitBytes(field(item, 'AllocationUnits') || 'MegaBytes');
-}
-
-/** `byte * 2^20`, or the `MegaBytes` of older tools. */
-function unitBytes(unit: string): number {
-  const [power, base = '1', exponent = '1'] = /^bytes?(?:\s*\*\s*(\d+)(?:\^(\d+))?)?$/i.exec(unit) ?? [];
-  if (power !== undefined) return Number(base) ** Number(exponent);
-  const prefix = /^([kmgt])(?:i?b|[a-z]{3}bytes?)$/i.exec(unit)?.[1];
-  if (prefix === undefined)
-    refuse(`the OVF descriptor has the unknown unit ${JSON.stringify(unit.slice(0, 40))}`);
-  return 1024 ** ('kmgt'.indexOf(prefix.toLowerCase()) + 1);
-}
-
-/** VirtualBox keeps MAC addresses in its own section. */
-function readNics(items: readonly XmlElement[], system: XmlElement): SourceNic[] {
-  const network = system.child('Machine')?.child('Hardware')?.child('Network');
-  const adapters = network?.children('Adapter').filter((one) => one.attribute('enabled') === 'true') ?? [];
-  return items.map((item, index) => {
-    const model = field(item, 'ResourceSubType').toLowerCase() || 'unspecified';
-    const mac = field(item, 'Address') || (adapters[index]?.attribute('MACAddress') ?? '');
-    return { mac: normalizeMac(mac), model: model.startsWith('virtio') ? 'virtio' : model, pci: null };
-  });
+/** Only by name, since a value may be a password. */
+function noteUnread(envelope: XmlElement, differences: Differences): void {
+  const names = envelope
+    .unreadElements()
+    .filter(({ name, isEmpty }) => !isEmpty && !bookkeeping.has(name))
+    .map((element) => element.attribute('key') ?? element.name);
+  if (names.length > 0)
+    differences.dropped(`settings of the old hypervisor: ${[...new Set(names)].join(', ')}`);
 }

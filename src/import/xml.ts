@@ -43,6 +43,10 @@ export class XmlElement {
       .trim();
   }
 
+  get isEmpty(): boolean {
+    return this.text === '' && this.attributes.size === 0 && this.elements.length === 0;
+  }
+
   attribute(name: string): string | null {
     this.readAttributes.add(name);
     return this.attributes.get(name) ?? null;
@@ -91,6 +95,12 @@ export class XmlElement {
         child.state === 'unread' ? [`${child.summary()}${of}`] : child.unread(own),
       ),
     ];
+  }
+
+  /** The topmost elements below this one that have not been read. */
+  unreadElements(): XmlElement[] {
+    if (this.state === 'done') return [];
+    return this.elements.flatMap((child) => (child.state === 'unread' ? [child] : child.unreadElements()));
   }
 
   private summary(): string {
