@@ -153,18 +153,18 @@ interface SataPort {
   readonly port: number;
 }
 
-function sataPortOf(kind: keyof typeof sataPorts, index: number): SataPort {
+export function sataPortOf(kind: keyof typeof sataPorts, index: number): SataPort {
   const first = kind === 'disks' ? 0 : sataPorts.disks;
   return { controller: Math.floor(index / sataPorts[kind]), port: first + (index % sataPorts[kind]) };
 }
 
 /** The first controller of q35 is part of its chipset. */
-function isBuiltIn({ hardware }: Layout, controller: number): boolean {
+export function isBuiltInSata({ hardware }: Pick<Layout, 'hardware'>, controller: number): boolean {
   return hardware?.machine === 'q35' && controller === 0;
 }
 
 function sataBus(devices: Layout, { controller, port }: SataPort): string {
-  return `${isBuiltIn(devices, controller) ? 'ide' : `sata${controller}`}.${port}`;
+  return `${isBuiltInSata(devices, controller) ? 'ide' : `sata${controller}`}.${port}`;
 }
 
 function sataControllerArguments(devices: Devices): string[] {
@@ -175,7 +175,7 @@ function sataControllerArguments(devices: Devices): string[] {
     ...used('cdroms', devices.hardware?.cdroms ?? []),
   ]);
   return [...controllers]
-    .filter((controller) => !isBuiltIn(devices, controller))
+    .filter((controller) => !isBuiltInSata(devices, controller))
     .flatMap((n) => ['-device', `ich9-ahci,id=sata${n}${slotOption(devices, `sata${n}`)}`]);
 }
 

@@ -2,7 +2,8 @@
 import { isDeepStrictEqual } from 'node:util';
 
 import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { isHotPluggable } from '../../lib/hardware.js';
+import { hotPlugPorts, isHotPluggable } from '../../lib/hardware.js';
+import type { Hardware } from '../../lib/hardware.js';
 import { pinnedHardware } from '../config/hardware-config.js';
 import { cardsOf } from '../config/vm-config.js';
 import type { QemuVmConfig } from '../config/vm-config.js';
@@ -30,9 +31,15 @@ export function whyNotHotPluggable(before: QemuVmConfig, after: QemuVmConfig): s
     return 'only a disk with --bus virtio-blk or virtio-scsi can be hot-plugged';
   const hasSlot =
     after.domain === undefined
-      ? isHotPluggable(pinnedHardware(after), device)
+      ? fitsHardware(pinnedHardware(before), pinnedHardware(after), device)
       : fitsDomain(after.domain, (after.domain.added ?? []).slice(before.domain?.added?.length ?? 0));
   return hasSlot ? null : 'the VM has no free slot that supports hot-plug';
+}
+
+/** A running machine cannot get another root port. */
+function fitsHardware(before: Hardware, after: Hardware, device: string): boolean {
+  const [had, has] = [before, after].map((hardware) => new Set(hotPlugPorts(hardware)));
+  return isHotPluggable(after, device) && isDeepStrictEqual(had, has);
 }
 
 /** `added` is empty for a NIC that returns to its place among the domain's own devices. */

@@ -13,8 +13,9 @@ import type { Rehearsing } from '../../operations/check/verdict.js';
 import { hotPlug } from '../../operations/hardware/hot-plug.js';
 import { reshapeVm } from '../../operations/hardware/reshape.js';
 import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
-import type { ShapeEdit } from '../../operations/hardware/shape-edits.js';
+import type { Operator, ShapeEdit } from '../../operations/hardware/shape-edits.js';
 import type { Command, Options } from '../command.js';
+import { consentTo } from '../consent.js';
 
 const atNextBoot =
   'The change takes effect when the VM boots next, for whatever reason. Until then falcon status shows it as pending, and\n' +
@@ -41,11 +42,19 @@ const now = {
   help: 'hot-plug it: the guest pauses briefly, and protection lapses until the backups are resynced',
 } as const;
 
-function adding(editOf: (options: Options) => ShapeEdit): Command['run'] {
+const yes = { type: 'boolean', help: 'do not ask if no slot is left behind the others' } as const;
+
+const behindOthers =
+  'It comes behind the others, which keep their names in the guest; if no such slot is left, the command asks first.';
+
+function adding(editOf: (options: Options, operator: Operator) => ShapeEdit): Command['run'] {
   return async (directory, options, output) => {
+    const confirm: Operator['confirm'] = options.flag('check')
+      ? ({ lines }) => lines.forEach((line) => output.say(line))
+      : consentTo('To add it anyway', 'nothing was added', options, output);
     await (options.flag('now') ? hotPlug : reshapeVm)(
       directory,
-      editOf(options),
+      editOf(options, { say: output.say, confirm }),
       output,
       rehearsingOf(options),
     );
@@ -78,7 +87,7 @@ export const set: Command = {
 export const diskAdd: Command = {
   name: 'disk add',
   summary: 'give the VM another, empty disk, now or at its next boot',
-  about: `No other device moves. The guest sees the disk's name as its serial number. Without --now:\n${atNextBoot}`,
+  about: `${behindOthers}\nThe guest sees the disk's name as its serial number. Without --now:\n${atNextBoot}`,
   options: {
     size: { type: 'string', value: 'SIZE', help: 'like 40G' },
     name: { type: 'string', value: 'NAME', help: 'of the disk [disk1, disk2 and so on]' },
@@ -90,22 +99,26 @@ export const diskAdd: Command = {
       help: "a new file or an empty block device on that node's host [an image in the node's directory]",
     },
     now,
+    yes,
     ...rehearsal,
   },
-  run: adding((options) =>
-    addDisk({
-      sizeMiB: parseSize(options.needed('size'), '--size'),
-      name: options.value('name'),
-      bus: options.value('bus'),
-      paths: new Map(options.all('path').map(parseNodePath)),
-    }),
+  run: adding((options, operator) =>
+    addDisk(
+      {
+        sizeMiB: parseSize(options.needed('size'), '--size'),
+        name: options.value('name'),
+        bus: options.value('bus'),
+        paths: new Map(options.all('path').map(parseNodePath)),
+      },
+      operator,
+    ),
   ),
 };
 
 export const nicAdd: Command = {
   name: 'nic add',
   summary: 'give the VM another NIC, now or at its next boot',
-  about: `No other device moves. The guest configures the NIC itself. Without --now:\n${atNextBoot}`,
+  about: `${behindOthers}\nThe guest configures the NIC itself. Without --now:\n${atNextBoot}`,
   options: {
     bridge: {
       type: 'string',
@@ -115,19 +128,23 @@ export const nicAdd: Command = {
     tap: { type: 'string', value: 'NAME', help: 'its tap, on hosts whose taps you make yourself' },
     mac: { type: 'string', value: 'MAC', help: 'its MAC address [a random one]' },
     address: { type: 'string', value: 'ADDRESS/BITS', help: 'the address that the guest gives it' },
-    model: { type: 'string', choices: nicModels, fallback: 'virtio-net', help: 'the device' },
+    model: { type: 'string', choices: nicModels, help: "the device [as the VM's last NIC]" },
     now,
+    yes,
     ...rehearsal,
   },
-  run: adding((options) => {
+  run: adding((options, operator) => {
     const [mac, address] = [options.value('mac'), options.value('address')];
-    return addNic({
-      mac: mac === null ? null : parseMac(mac, '--mac'),
-      model: options.needed('model'),
-      bridge: options.value('bridge'),
-      tap: options.value('tap'),
-      address: address === null ? null : parseAddress(address),
-    });
+    return addNic(
+      {
+        mac: mac === null ? null : parseMac(mac, '--mac'),
+        model: options.value('model'),
+        bridge: options.value('bridge'),
+        tap: options.value('tap'),
+        address: address === null ? null : parseAddress(address),
+      },
+      operator,
+    );
   }),
 };
 

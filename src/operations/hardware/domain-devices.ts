@@ -1,17 +1,21 @@
 /** The devices for a new disk or NIC of a VM with a domain's machine. They go behind the others, so the guest renames nothing. */
 import type { DiskConfig } from '../../api/config/vm-config.js';
+import { devicesOf, isNic } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
+import { comparePositions, domainPosition, isBehindAll } from './guest-order.js';
+import type { Position } from './guest-order.js';
 
 const ahciPorts = 6;
 
-/** The chipsets have the others. */
-const slots = Array.from({ length: 28 }, (_, index) => index + 3);
+/** The chipsets have those before, and q35 has the last one of its root bus. */
+const slots = Array.from({ length: 29 }, (_, index) => index + 3);
 
 /** Errors: CHANGE_REFUSED. */
 export function newDiskDevices(domain: DomainMachine, { name, bus }: DiskConfig): Settings[] {
   const drive = { drive: name, serial: name };
-  if (bus === 'virtio-blk') return onPci(domain, { driver: 'virtio-blk-pci', ...drive });
+  const driver = 'virtio-blk-pci';
+  if (bus === 'virtio-blk') return onPci(domain, { driver, ...drive }, withDriver(domain, driver));
   const place = bus === 'sata' ? freeAtaPort(domain) : freeLun(domain);
   if (place === undefined)
     throw new FalconError(
@@ -21,8 +25,13 @@ export function newDiskDevices(domain: DomainMachine, { name, bus }: DiskConfig)
   return [{ ...place, ...drive }];
 }
 
-/** A NIC of the domain that was removed returns to its place. Errors: CHANGE_REFUSED. */
-export function newNicDevices(domain: DomainMachine, mac: string, model: string): Settings[] {
+/** `macs`: of the VM's NICs. A NIC of the domain that was removed returns to its place. Errors: CHANGE_REFUSED. */
+export function newNicDevices(
+  domain: DomainMachine,
+  macs: readonly string[],
+  mac: string,
+  model: string,
+): Settings[] {
   const driver = model === 'virtio-net' ? 'virtio-net-pci' : model;
   const former = domain.devices.find((device) => device['mac'] === mac)?.['driver'];
   if (former === driver) return [];
@@ -31,24 +40,49 @@ export function newNicDevices(domain: DomainMachine, mac: string, model: string)
   // vhost-net cannot reset a queue, so libvirt could not continue a guest that relies on it.
   const queues = model === 'virtio-net' && { queue_reset: false };
   // A running QEMU may not be able to read a boot ROM, and Falcon has no network boot.
-  return onPci(domain, { driver, mac, romfile: '', ...queues });
+  return onPci(domain, { driver, mac, romfile: '', ...queues }, devicesOf(domain, macs).filter(isNic));
 }
 
 function allOf({ devices, added = [] }: DomainMachine): Settings[] {
   return [...devices, ...added];
 }
 
+function withDriver(domain: DomainMachine, driver: string): Settings[] {
+  return inOrder(
+    domain,
+    allOf(domain).filter((device) => device['driver'] === driver),
+  );
+}
+
 function idsOf(domain: DomainMachine, driver: string): string[] {
-  return allOf(domain).flatMap((device) => (device['driver'] === driver ? [String(device['id'])] : []));
+  return withDriver(domain, driver).map(({ id }) => String(id));
 }
 
 function onBus(domain: DomainMachine, bus: string): Settings[] {
   return allOf(domain).filter((device) => device['bus'] === bus);
 }
 
-/** The first behind all that are taken, else the last one that is free. */
-function nextFree<T>(places: readonly T[], isTaken: (place: T) => boolean): T | undefined {
-  return places[places.findLastIndex(isTaken) + 1] ?? places.findLast((place) => !isTaken(place));
+/** As the guest finds them. */
+function inOrder(domain: DomainMachine, devices: readonly Settings[]): Settings[] {
+  return devices.toSorted((one, other) =>
+    comparePositions(domainPosition(domain, one), domainPosition(domain, other)),
+  );
+}
+
+/** The first of `places` behind the first of `groups` that has one behind it, else the last. A place ends with the device. */
+function firstBehind(
+  domain: DomainMachine,
+  places: readonly Settings[][],
+  groups: readonly (readonly Settings[])[],
+): Settings[] | undefined {
+  const positionOf = (place: readonly Settings[]): Position =>
+    domainPosition({ ...domain, added: [...(domain.added ?? []), ...place] }, place.at(-1)!);
+  for (const group of groups) {
+    const positions = group.map((device) => domainPosition(domain, device));
+    const place = places.find((one) => isBehindAll(positionOf(one), positions));
+    if (place !== undefined) return place;
+  }
+  return places.at(-1);
 }
 
 function freeAtaPort(domain: DomainMachine): Settings | undefined {
@@ -57,47 +91,65 @@ function freeAtaPort(domain: DomainMachine): Settings | undefined {
   const builtIn = domain.machineType.includes('q35')
     ? portsOf('ide')
     : ['ide.0', 'ide.1'].flatMap((bus) => [0, 1].map((unit) => ({ bus, unit })));
-  const port = nextFree([...builtIn, ...idsOf(domain, 'ahci').flatMap(portsOf)], ({ bus, unit = 0 }) =>
-    onBus(domain, bus).some((device) => (device['unit'] ?? 0) === unit),
-  );
-  return port && { driver: 'ide-hd', ...port };
+  const free = [...builtIn, ...idsOf(domain, 'ahci').flatMap(portsOf)]
+    .filter(({ bus, unit = 0 }) => !onBus(domain, bus).some((device) => (device['unit'] ?? 0) === unit))
+    .map((port) => ({ driver: 'ide-hd', ...port }));
+  const disks = withDriver(domain, 'ide-hd');
+  const places = inOrder(domain, free).map((port) => [port]);
+  return firstBehind(domain, places, [[...disks, ...withDriver(domain, 'ide-cd')], disks])?.[0];
 }
 
+/** On the last target of the last controller. */
 function freeLun(domain: DomainMachine): Settings | undefined {
   const controller = idsOf(domain, 'virtio-scsi-pci').at(-1);
   if (controller === undefined) return undefined;
   const bus = `${controller}.0`;
-  const lun = Math.max(-1, ...onBus(domain, bus).map((device) => Number(device['lun'] ?? 0))) + 1;
-  return { driver: 'scsi-hd', bus, channel: 0, 'scsi-id': 0, lun };
+  const last = inOrder(domain, onBus(domain, bus)).at(-1);
+  const lun = last === undefined ? 0 : Number(last['lun'] ?? 0) + 1;
+  return { driver: 'scsi-hd', bus, channel: 0, 'scsi-id': Number(last?.['scsi-id'] ?? 0), lun };
 }
 
-function onPci(domain: DomainMachine, device: Settings): Settings[] {
-  const isQ35 = domain.machineType.includes('q35');
-  const isUsed = (bus: string): boolean => onBus(domain, bus).length > 0;
-  const bridges = idsOf(domain, 'pci-bridge');
-  // A new root port before such a bridge would renumber its bus.
-  if (!isQ35 || bridges.length > 0) {
-    const bus = bridges.findLast(isUsed) ?? (isQ35 ? bridges[0]! : 'pci.0');
-    return [{ ...device, bus, addr: freeSlot(domain, bus) }];
-  }
-  const ports = idsOf(domain, 'pcie-root-port');
-  const free = ports[ports.findLastIndex(isUsed) + 1];
-  if (free !== undefined) return [{ ...device, bus: free, addr: '0x0' }];
-  const index = allOf(domain).filter(({ driver }) => /-(bridge|root-port)$/.test(String(driver))).length + 1;
-  const [id, addr] = [`pci.${index}`, freeSlot(domain, 'pcie.0')];
+function isBridge({ driver }: Settings): boolean {
+  return /-(bridge|root-port)$/.test(String(driver));
+}
+
+/** Behind all devices but the chipset's if there is room, else behind `peers`. Errors: CHANGE_REFUSED. */
+function onPci(domain: DomainMachine, device: Settings, peers: readonly Settings[]): Settings[] {
+  const slotsOn = (bus: string): Settings[][] =>
+    freeSlots(domain, bus).map((addr) => [{ ...device, bus, addr }]);
+  const bridged = idsOf(domain, 'pci-bridge').flatMap(slotsOn);
+  const places = domain.machineType.includes('q35')
+    ? [...bridged, ...rootPorts(domain, device), ...idsOf(domain, 'pcie-pci-bridge').flatMap(slotsOn)]
+    : [...slotsOn('pci.0'), ...bridged];
+  const others = allOf(domain).filter(
+    (one) => 'addr' in one && !isBridge(one) && !String(one['driver']).startsWith('ich9-'),
+  );
+  const place = firstBehind(domain, places, [others, peers]);
+  if (place === undefined) throw new FalconError('CHANGE_REFUSED', 'the VM has no free PCI slot');
+  return place;
+}
+
+/** `device` on each unused root port, and on a new one. That follows all bridges, since it would renumber their buses. */
+function rootPorts(domain: DomainMachine, device: Settings): Settings[][] {
+  const on = (bus: string): Settings => ({ ...device, bus, addr: '0x0' });
+  const unused = idsOf(domain, 'pcie-root-port').filter((id) => onBus(domain, id).length === 0);
+  const lastBridge = Math.max(...onBus(domain, 'pcie.0').filter(isBridge).map(slotOf));
+  const addr = freeSlots(domain, 'pcie.0').find((one) => Number(one) > lastBridge);
+  const index = allOf(domain).filter(isBridge).length + 1;
+  const port = { driver: 'pcie-root-port', id: `pci.${index}`, port: Number(addr) * 8, chassis: index };
   return [
-    { driver: 'pcie-root-port', id, port: Number(addr) * 8, chassis: index, bus: 'pcie.0', addr },
-    { ...device, bus: id, addr: '0x0' },
+    ...unused.map((id) => [on(id)]),
+    ...(addr === undefined ? [] : [[{ ...port, bus: 'pcie.0', addr }, on(port.id)]]),
   ];
 }
 
-/** Errors: CHANGE_REFUSED. */
-function freeSlot(domain: DomainMachine, bus: string): string {
-  const slotOf = ({ addr }: Settings): number => parseInt(String(addr), 16);
-  const devices = onBus(domain, bus);
-  const ordered = devices.filter(({ driver }) => !/^(ich9-|pci-bridge)/.test(String(driver)));
-  const free = slots.filter((slot) => !devices.map(slotOf).includes(slot));
-  const slot = free.find((one) => one > Math.max(...ordered.map(slotOf))) ?? free.at(-1);
-  if (slot === undefined) throw new FalconError('CHANGE_REFUSED', `the VM has no free PCI slot on ${bus}`);
-  return `0x${slot.toString(16)}`;
+function slotOf({ addr }: Settings): number {
+  return parseInt(String(addr), 16);
+}
+
+function freeSlots(domain: DomainMachine, bus: string): string[] {
+  const taken = onBus(domain, bus).map(slotOf);
+  return (bus === 'pcie.0' ? slots.slice(0, -1) : slots)
+    .filter((slot) => !taken.includes(slot))
+    .map((slot) => `0x${slot.toString(16)}`);
 }

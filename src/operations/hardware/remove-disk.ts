@@ -87,7 +87,7 @@ function objectionTo({ disks, firmware, hardware, domain }: QemuVmConfig, name: 
   return isFunctionZero ? 'is the first function of a PCI slot that other devices share' : null;
 }
 
-/** Slots go by a disk's index. The freed one becomes the last, so that a disk that is added later follows the others. */
+/** Slots go by a disk's index. The freed one goes to the last index, so that the other disks keep theirs. */
 function withSlotsKept(hardware: Hardware, index: number): Hardware {
   const present = slotsOf(hardware);
   const before = Array.from({ length: bounds.guestDisksMax }, (_, at) => present.get(`disk${at}`)!);

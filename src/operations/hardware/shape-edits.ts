@@ -11,10 +11,16 @@ import type { DiskConfig, QemuVmConfig } from '../../api/config/vm-config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
+import { devicesOf, isNic } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { slotsOf } from '../../lib/hardware.js';
+import type { NicModel } from '../../lib/hardware.js';
+import { listed } from '../../lib/names.js';
+import type { Confirm, Output } from '../output.js';
 import { newDiskDevices, newNicDevices } from './domain-devices.js';
+import { renamesOf } from './guest-order.js';
+import { withDiskSlot, withNicSlot } from './slot-choice.js';
 
 /** `directory` is that of the replicas. Errors: USAGE, CONFIG_INVALID, CHANGE_REFUSED. */
 export type ShapeEdit = (place: ClusterPlace) => ClusterConfig;
@@ -44,6 +50,36 @@ export function growDisk(name: string, sizeMiB: number): ShapeEdit {
   };
 }
 
+/** Who is notified, before anything changes, that a new device may take the names of others in the guest. */
+export interface Operator extends Pick<Output, 'say'> {
+  readonly confirm: Confirm;
+}
+
+const unattended: Operator = {
+  say: () => undefined,
+  confirm({ lines }) {
+    throw new FalconError('CHANGE_REFUSED', lines.join('; '));
+  },
+};
+
+function reviewNames(
+  kind: 'disk' | 'NIC',
+  before: QemuVmConfig,
+  after: ClusterConfig,
+  operator: Operator,
+): void {
+  const { overtaken, raced } = renamesOf(before, qemuVmOf(after));
+  const remedy = kind === 'NIC' ? 'matches its NICs by MAC address' : 'finds its disks by UUID or label';
+  const risk = (others: readonly string[]): string =>
+    `the guest may rename ${listed(others)} at its next boot; that is safe if it ${remedy}`;
+  if (raced.length > 0) operator.say(`warning: the new ${kind} has another driver, so ${risk(raced)}`);
+  if (overtaken.length > 0)
+    operator.confirm({
+      lines: [`the new ${kind} has no slot behind the others, so ${risk(overtaken)}`],
+      wanted: 'rename',
+    });
+}
+
 export interface NewDisk {
   readonly sizeMiB: number;
   /** null: the first free one of disk0, disk1 and so on; the bus of the last disk. */
@@ -53,7 +89,7 @@ export interface NewDisk {
   readonly paths: ReadonlyMap<string, string>;
 }
 
-export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
+export function addDisk({ sizeMiB, name, bus, paths }: NewDisk, operator = unattended): ShapeEdit {
   return ({ directory, config }) => {
     const vm = qemuVmOf(config);
     if (vm.disks.length >= bounds.guestDisksMax)
@@ -74,10 +110,12 @@ export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
     const disk = {
       name: name ?? firstFree('disk', 0, [...names, ...removed]),
       sizeMiB,
-      bus: bus ?? last?.bus,
+      bus: bus ?? last?.bus ?? 'virtio-blk',
     } as DiskConfig;
+    const [disks, pinned] = [[...vm.disks, disk], pinnedHardware(vm)];
+    const hardware = vm.domain === undefined ? withDiskSlot(pinned, disks, cardsOf(vm).length) : pinned;
     const grown = {
-      ...{ ...vm, disks: [...vm.disks, disk], hardware: pinnedHardware(vm) },
+      ...{ ...vm, disks, hardware },
       ...withAdded(vm, (domain) => newDiskDevices(domain, disk)),
     };
     const nodes = config.nodes.map((node) => {
@@ -90,6 +128,7 @@ export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
     });
     const next = parseConfig({ ...config, vm: grown, nodes });
     refuseSharedPaths({ directory, config: next }, paths);
+    reviewNames('disk', vm, next, operator);
     return next;
   };
 }
@@ -107,7 +146,8 @@ function refuseSharedPaths(place: ClusterPlace, paths: NewDisk['paths']): void {
 export interface NewNic {
   /** null: a random one. */
   readonly mac: string | null;
-  readonly model: string;
+  /** null: that of the last NIC. */
+  readonly model: string | null;
   /** The hosts' bridge, where Falcon makes the taps; else the tap, or null for a name of Falcon's. */
   readonly bridge: string | null;
   readonly tap: string | null;
@@ -115,10 +155,14 @@ export interface NewNic {
   readonly address: { readonly address: string; readonly prefix: number } | null;
 }
 
-export function addNic({ mac, model, bridge, tap, address }: NewNic): ShapeEdit {
+export function addNic(
+  { mac, model: wanted, bridge, tap, address }: NewNic,
+  operator = unattended,
+): ShapeEdit {
   return ({ config }) => {
     const vm = qemuVmOf(config);
     const cards = cardsOf(vm);
+    const macs = cards.map((one) => one.mac);
     if (cards.length >= bounds.guestCardsMax)
       throw new FalconError('CHANGE_REFUSED', `a VM has at most ${bounds.guestCardsMax} NICs`);
     const bridged = config.nodes.some(({ bridges }) => bridges.length > 0);
@@ -140,21 +184,33 @@ export function addNic({ mac, model, bridge, tap, address }: NewNic): ShapeEdit 
         ),
       ...address,
     };
-    const hardware = pinnedHardware(vm);
-    const nicModels = [...cards.map((_card, index) => hardware.nicModels[index] ?? 'virtio-net'), model];
-    return parseConfig({
+    const pinned = pinnedHardware(vm);
+    const counts = { nic: cards.length, disk: vm.disks.length };
+    const hardware = vm.domain === undefined ? withNicSlot(pinned, counts) : pinned;
+    const models = cards.map((_card, index) => hardware.nicModels[index] ?? 'virtio-net');
+    const model = wanted ?? lastModelOf(vm) ?? models.at(-1)!;
+    const next = parseConfig({
       ...config,
       vm: {
         ...vm,
         moreCards: [...vm.moreCards, card],
-        hardware: { ...hardware, nicModels },
-        ...withAdded(vm, (domain) => newNicDevices(domain, card.mac, model)),
+        hardware: { ...hardware, nicModels: [...models, model] },
+        ...withAdded(vm, (domain) => newNicDevices(domain, macs, card.mac, model)),
       },
       nodes: config.nodes.map((node) =>
         node.bridges.length === 0 ? node : { ...node, bridges: [...node.bridges, bridge] },
       ),
     });
+    reviewNames('NIC', vm, next, operator);
+    return next;
   };
+}
+
+/** Of a VM with a domain's machine. Falcon adds no e1000 or rtl8139. */
+function lastModelOf(vm: QemuVmConfig): NicModel | undefined {
+  if (vm.domain === undefined) return undefined;
+  const last = devicesOf(vm.domain, [cardsOf(vm).at(-1)!.mac]).find(isNic);
+  return last?.['driver'] === 'e1000e' ? 'e1000e' : 'virtio-net';
 }
 
 /** The NICs behind it keep their PCI slots. */

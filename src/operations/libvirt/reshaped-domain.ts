@@ -99,8 +99,10 @@ function tagOf(xml: DomainXml, device: Settings): Tag {
     ],
   ];
   if (driver === 'virtio-blk-pci') return disk('vd', 'virtio', pci);
-  if (kind === 'scsi')
-    return disk('sd', 'scsi', ['address', { type: 'drive', controller, unit: number('lun') }]);
+  if (kind === 'scsi') {
+    const target = number('scsi-id') > 0 && { target: number('scsi-id') };
+    return disk('sd', 'scsi', ['address', { type: 'drive', controller, ...target, unit: number('lun') }]);
+  }
   if ('unit' in device) return disk('hd', 'ide', ['address', { type: 'drive', bus, unit: number('unit') }]);
   return disk('sd', 'sata', ['address', { type: 'drive', controller, unit: bus }]);
 }

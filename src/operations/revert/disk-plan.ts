@@ -18,9 +18,8 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { slotsOf } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
 import { newDiskDevices } from '../hardware/domain-devices.js';
+import { withDiskSlotsOf } from '../hardware/slot-choice.js';
 import { onEach } from './members.js';
 import type { Member } from './members.js';
 
@@ -129,28 +128,17 @@ function withDisksOf(place: ClusterPlace, saved: QemuVmConfig): ClusterConfig {
   const [names, hardware] = [namesOf(saved), pinnedHardware(vm)];
   const removed = [...(vm.removedDisks ?? []), ...namesOf(vm)].filter((name) => !names.includes(name));
   const drives = [...names, ...hardware.cdroms.map(({ name }) => name)];
+  const { slots } = withDiskSlotsOf(hardware, pinnedHardware(saved), saved.disks, vm.moreCards.length + 1);
   const spec: ShapeSpec = {
     ...(JSON.parse(shapeOf(place.config).spec) as ShapeSpec),
     disks: saved.disks,
     removedDisks: removed.length === 0 ? undefined : removed.slice(-bounds.removedDisksMax),
-    hardware: { slots: withDiskSlots(hardware, pinnedHardware(saved)), nicModels: hardware.nicModels },
+    hardware: { slots, nicModels: hardware.nicModels },
     bootOrder: saved.hardware?.bootOrder.filter((name) => drives.includes(name)) ?? [],
     added: vm.domain && addedDevices(vm.domain, namesOf(vm), saved),
     nodes: {},
   };
   return withShape(place, { id: '', spec: JSON.stringify(spec) });
-}
-
-/** The guest finds its disks where it had them. Commands only permute the disks' slots, so no other device is in the way. */
-function withDiskSlots(hardware: Hardware, saved: Hardware): Hardware['slots'] {
-  const [now, then] = [hardware, saved].map((one) =>
-    [...slotsOf(one)].filter(([name]) => /^disk\d/.test(name)),
-  );
-  const placesOf = (slots: typeof now): string => String(slots!.map(([, slot]) => slot).sort());
-  const moved = then!.filter(([name, slot]) => slotsOf(hardware).get(name) !== slot);
-  return moved.length > 0 && placesOf(now) === placesOf(then)
-    ? { ...hardware.slots, ...Object.fromEntries(then!) }
-    : hardware.slots;
 }
 
 /** For a VM with a domain's machine and the disks `names`. A disk returns to its place if that exists and is free. */
