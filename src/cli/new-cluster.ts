@@ -165,3 +165,7 @@ export function clusterSpecOf(options: Options, name = options.needed('name')): 
     unchecked: options.flag('unchecked'),
   };
 }
+
+export function nameServersOf(options: Options): string[] {
+  return options.all('dns').flatMap((list) => list.trim().split(/[,\s]+/));
+}

@@ -5,6 +5,7 @@
 import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import type { ImportContext } from './context.js';
 import type { ImageFile } from './qemu-image.js';
@@ -29,8 +30,9 @@ export interface SeedTarget {
   readonly prefix: number;
 }
 
-/** Room for the largest user data and keys, and the file system around them. */
-export const seedMiB = 4;
+export const seedMiB = bounds.seedMaxBytes / mebibyte;
+
+export const seedVolumeId = 'cidata';
 
 /** JSON is YAML, and needs no care with quoting. */
 export function seedFiles(settings: CloudInit, target: SeedTarget): Record<string, string | Buffer> {
@@ -39,27 +41,30 @@ export function seedFiles(settings: CloudInit, target: SeedTarget): Record<strin
     'local-hostname': settings.hostname,
     'public-keys': settings.sshKeys,
   };
-  const nic = { match: { macaddress: target.mac }, 'set-name': 'eth0', ...addressing(settings, target) };
   return {
     'meta-data': JSON.stringify(metaData, null, 2),
-    'network-config': JSON.stringify({ version: 2, ethernets: { eth0: nic } }, null, 2),
+    'network-config': networkConfig(settings.network, target),
     'user-data': settings.userData ?? '#cloud-config\n{}\n',
   };
 }
 
+export function networkConfig(network: CloudInit['network'], target: SeedTarget): string {
+  const nic = { match: { macaddress: target.mac }, 'set-name': 'eth0', ...addressing(network, target) };
+  return JSON.stringify({ version: 2, ethernets: { eth0: nic } }, null, 2);
+}
+
 /** Errors: IMAGE_UNUSABLE, INTERRUPTED. */
-export async function makeSeed(
-  settings: CloudInit,
-  target: SeedTarget,
+export async function packSeed(
+  files: Readonly<Record<string, string | Buffer>>,
   { scratch, progress }: ImportContext,
 ): Promise<ImageFile> {
   const [folder, path] = [scratch.folder(), join(scratch.folder(), 'seed.iso')];
-  for (const [name, content] of Object.entries(seedFiles(settings, target)))
+  for (const [name, content] of Object.entries(files))
     writeFileSync(join(folder, name), content, { mode: 0o600 });
   const args = [
     '-quiet',
     '-volid',
-    'cidata',
+    seedVolumeId,
     '-joliet',
     '-rock',
     '-input-charset',
@@ -78,7 +83,7 @@ export async function makeSeed(
   return { path, label, format: 'raw' };
 }
 
-function addressing({ network }: CloudInit, { address, prefix }: SeedTarget): object {
+function addressing(network: CloudInit['network'], { address, prefix }: SeedTarget): object {
   // By default systemd identifies itself by a DUID, which a reservation for the MAC address may not match.
   if (network.kind === 'dhcp') return { dhcp4: true, 'dhcp-identifier': 'mac' };
   return {

@@ -18,6 +18,9 @@ const packages = {
   tar: 'tar',
   unzip: 'unzip',
   genisoimage: 'genisoimage',
+  isoinfo: 'genisoimage',
+  // The system's own, since one earlier in PATH may not see the system's packages.
+  '/usr/bin/python3': 'python3-yaml',
 } as const;
 
 /** Of prlimit, if the program is missing. */

@@ -215,7 +215,10 @@ export const defaultBounds = {
   /** libvirt's own parser allows so many levels. */
   domainXmlMaxDepth: 256,
   xmlElementsMax: 32_768,
-  yamlTokensMax: 262_144,
+  /** A cloud-init seed: the largest user data and keys, and the file system around them. */
+  seedMaxBytes: 4 * 1024 * 1024,
+  /** PyYAML needs about 300 MiB for the largest user data. */
+  userDataMemoryBytes: 512 * 1024 * 1024,
   proxmoxKeysMax: 1024,
   /** tar and `qemu-img info` allocate whatever a header announces. */
   tarMemoryBytes: 256 * 1024 * 1024,

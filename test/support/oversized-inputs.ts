@@ -6,7 +6,6 @@ import { gzipSync } from 'node:zlib';
 import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
 import { Qcow2Layer } from '../../src/adapters/snapshot/qcow2-layer.js';
 import { parseManifest } from '../../src/api/archive/manifest.js';
-import { readUserData } from '../../src/import/cloud-init-input.js';
 import { Differences } from '../../src/import/differences.js';
 import { checkImage } from '../../src/import/image-check.js';
 import { readImages } from '../../src/import/inputs.js';
@@ -14,6 +13,7 @@ import { layoutBytes, readLayout } from '../../src/import/partitions.js';
 import { Progress } from '../../src/import/progress.js';
 import { ProxmoxConfig } from '../../src/import/proxmox-config.js';
 import { Scratch } from '../../src/import/scratch.js';
+import { checkUserData, readUserData } from '../../src/import/user-data.js';
 import { parseXml } from '../../src/import/xml.js';
 import { asFalconError } from '../../src/lib/errors.js';
 import { ownerOf } from '../../src/operations/archive/repository-directory.js';
@@ -53,7 +53,9 @@ function patched(path: string, change: (bytes: Buffer) => void): string {
 const image = (path: string): Promise<unknown> => readImages([path], null, context);
 const disk = (path: string): Promise<unknown> =>
   checkImage({ path, label: path, format: null, companions: [] }, context);
-const userData = (yaml: string): unknown => readUserData(fileWith('data', `#cloud-config\n${yaml}`));
+const checked = (content: string | Buffer): unknown =>
+  checkUserData(readUserData(fileWith('data', content)), [], context);
+const userData = (yaml: string): unknown => checked(`#cloud-config\n${yaml}`);
 const ovf = (body: string): Promise<unknown> => image(fileWith('a.ovf', `<Envelope>${body}</Envelope>`));
 const namespaces = (): string =>
   `<domain>${times(40_000, (i) => `<a xmlns:p${i}="u">`)}${'</a>'.repeat(40_000)}</domain>`;
@@ -109,11 +111,11 @@ const readers: Readonly<Record<string, () => unknown>> = {
       `<VirtualSystem><VirtualHardwareSection><Item><ResourceType>17</ResourceType><HostResource>${'/file/'.repeat(170_000)}\nx</HostResource></Item></VirtualHardwareSection></VirtualSystem>`,
     ),
   'gzip of user data': () =>
-    readUserData(
-      fileWith('data', gzipSync(`#cloud-config\nruncmd:\n${'- echo hi\n'.repeat(2_000_000)}`, { level: 1 })),
-    ),
+    checked(gzipSync(`#cloud-config\nruncmd:\n${'- echo hi\n'.repeat(2_000_000)}`, { level: 1 })),
   'YAML aliases': () =>
     userData(`a0: &a0 x\n${times(60, (i) => `a${i + 1}: &a${i + 1} [*a${i}, *a${i}]\n`)}`),
+  'YAML merges': () =>
+    userData(`a0: &a0 {k: x}\n${times(60, (i) => `a${i + 1}: &a${i + 1} {<<: [*a${i}, *a${i}]}\n`)}`),
   'deep YAML': () => userData(`a: ${'['.repeat(300_000)}`),
   'YAML errors': () => userData(`a: ${']'.repeat(30_000)}`),
   'YAML ordered map with equal keys': () => userData(`a: !!omap\n${'- k:\n'.repeat(2)}`),

@@ -1,7 +1,6 @@
 /** `falcon create`: the disks and the seed of a cloud image, and the drive of an installer. */
 import { existsSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { gzipSync } from 'node:zlib';
 import t from 'tap';
 import type { Test } from 'tap';
 
@@ -87,31 +86,12 @@ t.test('what would lock the operator out is refused', async (t) => {
     dns: [],
   };
   const wishes = (more: Partial<CloudInitWishes>): CloudInitWishes => ({ ...plain, sshKeys: [key], ...more });
-  writeFileSync(join(place, 'headless'), 'packages: [nginx]\n');
-  writeFileSync(join(place, 'tab'), '#cloud-config\nusers:\n  - name: admin\n\tshell: /bin/bash\n');
-  writeFileSync(join(place, 'list'), '#cloud-config\n- nginx\n');
-  const ignored = {
-    spacing: '##template:jinja\n#cloud-config\n',
-    mime: 'Content-Type: text/cloud-config\n\nhostname: a\n',
-    gzip: gzipSync('hostname: a\n'),
-  };
-  for (const [name, data] of Object.entries(ignored)) {
-    writeFileSync(join(place, name), data);
-    t.throws(() => cloudInitOf(wishes({ userData: join(place, name) })), /cloud-init would ignore/, name);
-  }
-  for (const data of [gzipSync('#!/bin/sh\n'), 'Content-Type: text/cloud-config\nMIME-Version: 1.0\n\n{}']) {
-    writeFileSync(join(place, 'read'), data);
-    t.doesNotThrow(() => cloudInitOf(wishes({ userData: join(place, 'read') })));
-  }
   const refused: readonly (readonly [Partial<CloudInitWishes>, RegExp])[] = [
     [{ sshKeys: [] }, /no password/],
     [{ sshKeys: [join(place, 'id')] }, /is a private key/],
     [{ sshKeys: [readFileSync(join(place, 'id'), 'utf8')] }, /^wrong usage: --ssh-key is a private key/],
     [{ sshKeys: [key.slice(0, 60)] }, /not a complete/],
     [{ sshKeys: [join(place, 'none')] }, /cannot be read/],
-    [{ userData: join(place, 'headless') }, /first line must be #cloud-config/],
-    [{ userData: join(place, 'tab') }, /is not YAML: .* line 4/],
-    [{ userData: join(place, 'list') }, /is not a mapping/],
     [{ hostname: 'a b' }, /DNS name/],
     [{ gateway: '192.0.3.1' }, /in the network of 192.0.2.9\/24/],
     [{ dns: ['dns.invalid'] }, /IP addresses/],
@@ -123,7 +103,10 @@ t.test('what would lock the operator out is refused', async (t) => {
   writeFileSync(join(place, 'keys'), `# the team\r\n\r\nno-pty ${key}\r\n${key}\r\n`);
   const settings = cloudInitOf(wishes({ sshKeys: [join(place, 'keys'), key], dhcp: true }));
   t.same(settings.sshKeys, [`no-pty ${key}`, key]);
-  const files = seedFiles(settings, { instanceId: 'a', mac: '52:54:00:00:00:01', ...address });
+  const files = seedFiles(
+    { ...settings, userData: null },
+    { instanceId: 'a', mac: '52:54:00:00:00:01', ...address },
+  );
   t.match(files['network-config'], /"dhcp4": true/);
   t.notMatch(files['network-config'], address.address);
 });

@@ -12,7 +12,7 @@ License: Apache-2.0, and others in /usr/share/doc/falcon/bundled.tsv
 AutoReqProv: no
 Requires: glibc >= 2.34, libgcc, libibverbs, systemd
 Requires: iproute, ipmitool, iputils, openssh-clients, qemu-img, tar, util-linux
-Recommends: bzip2, genisoimage, openssh-server, unzip, xz, zstd
+Recommends: bzip2, genisoimage, openssh-server, python3-pyyaml, unzip, xz, zstd
 Suggests: cockpit
 
 %description

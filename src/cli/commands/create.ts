@@ -10,6 +10,7 @@ import {
   clusterOptions,
   clusterSpecOf,
   machineOptions,
+  nameServersOf,
   noteAssumptions,
   storageOption,
 } from '../new-cluster.js';
@@ -82,7 +83,7 @@ function sourceOf(directory: string, options: Options): CreateParams['source'] {
       address: addressOf(options),
       dhcp: options.flag('dhcp'),
       gateway: options.value('gateway'),
-      dns: options.all('dns').flatMap((list) => list.trim().split(/[,\s]+/)),
+      dns: nameServersOf(options),
     });
     return { kind: 'image', path: image, cloudInit };
   }

@@ -4,18 +4,20 @@ import { resolve } from 'node:path';
 import { newHardware } from '../../api/config/hardware-config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import type { DiskConfig } from '../../api/config/vm-config.js';
-import { makeSeed, seedMiB } from '../../import/cloud-init-seed.js';
-import type { CloudInit } from '../../import/cloud-init-seed.js';
+import { packSeed, seedFiles, seedMiB } from '../../import/cloud-init-seed.js';
 import type { ImportContext } from '../../import/context.js';
 import { readImages } from '../../import/inputs.js';
 import { checkIso, requireBootable } from '../../import/iso-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import type { Firmware } from '../../import/source-vm.js';
+import { checkUserData } from '../../import/user-data.js';
 import { assert } from '../../lib/assert.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
+import { reservationText } from './cloud-init.js';
+import type { CloudInitRequest } from './cloud-init.js';
 import type { ClusterSpec } from './create.js';
 import { fitFlash, noFlash } from './firmware.js';
 import type { Flash } from './firmware.js';
@@ -28,7 +30,7 @@ import type { Output } from '../output.js';
 
 export interface CreateParams extends VmChoices {
   readonly source:
-    | { readonly kind: 'image'; readonly path: string; readonly cloudInit: CloudInit }
+    | { readonly kind: 'image'; readonly path: string; readonly cloudInit: CloudInitRequest }
     | { readonly kind: 'iso'; readonly path: string };
   /** The first is the system disk, to which a cloud image grows; none: the image's own size. */
   readonly diskSizesMiB: readonly number[];
@@ -48,16 +50,17 @@ export async function createVm(directory: string, params: CreateParams, output: 
   const { vm } = await makeVm(directory, params.cluster, plan, output, { review });
   if (review.check) return;
   if (source.kind === 'iso') output.out('after falcon up, run the installer with falcon console --vnc');
-  else if (source.cloudInit.network.kind === 'dhcp')
-    output.out(`before falcon up, reserve ${vm.address} for ${vm.mac} on the DHCP server`);
+  else if (source.cloudInit.network.kind === 'dhcp') output.out(reservationText(vm));
 }
 
 async function planCloudImage(
   path: string,
-  cloudInit: CloudInit,
+  { userData, ...settings }: CloudInitRequest,
   params: CreateParams,
   context: ImportContext,
 ): Promise<VmPlan> {
+  if (userData !== null) await checkUserData(userData, settings.sshKeys, context);
+  const cloudInit = { ...settings, userData: userData?.bytes ?? null };
   const source = await readImages([path], null, context);
   const [image, ...others] = await checkDisks(source, false, context);
   if (image === undefined || others.length > 0)
@@ -72,7 +75,7 @@ async function planCloudImage(
   const contents = async ({ cluster, vm }: ClusterConfig): Promise<(ImageFile | null)[]> => {
     assert(vm.kind === 'qemu', 'the plan describes a QEMU VM');
     const target = { instanceId: cluster, mac: vm.mac, address: vm.address, prefix: vm.prefix };
-    return [image, ...dataMiB.map(() => null), await makeSeed(cloudInit, target, context)];
+    return [image, ...dataMiB.map(() => null), await packSeed(seedFiles(cloudInit, target), context)];
   };
   const firmware = boot.firmware === 'uefi' ? 'uefi' : 'bios';
   const { hardware, media } = await newFlash(firmware, params, context);
