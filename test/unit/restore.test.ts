@@ -276,7 +276,11 @@ void t.test('a clone of a protected domain has nothing of its identity', async (
     },
   });
   const directory = join(base, 'Staging');
-  await restore(directory, file, {}, undefined, { address: { address: '192.0.2.2', prefix: 25 } });
+  await restore(directory, file, {}, undefined, {
+    address: { address: '192.0.2.2', prefix: 25 },
+    gateway: null,
+    dns: [],
+  });
   const text = ['falcon.json', 'restored.json']
     .map((name) => readFileSync(join(directory, name), 'utf8'))
     .join();

@@ -9,6 +9,7 @@ import {
   clusterSpecOf,
   describeMachine,
   machineOptions,
+  nameServersOf,
   storageOption,
 } from '../new-cluster.js';
 import { atOption, choiceOf } from '../repository-options.js';
@@ -38,11 +39,25 @@ export const restore: Command = {
       type: 'boolean',
       help: 'restore what can be read of a damaged backup, and list what is doubtful',
     },
-    clone: { type: 'boolean', help: 'give the VM new MAC addresses, a new UUID, and the name of DIR' },
+    clone: {
+      type: 'boolean',
+      help: 'give the VM new MAC addresses, a new UUID and the name of DIR, and rewrite its cloud-init seed',
+    },
     address: {
       type: 'string',
       value: 'ADDRESS/BITS',
       help: `with --clone: the only IPv4 address that it may use ${saved}`,
+    },
+    gateway: {
+      type: 'string',
+      value: 'ADDRESS',
+      help: `with --clone, for cloud-init: its default gateway ${saved}`,
+    },
+    dns: {
+      type: 'string',
+      multiple: true,
+      value: 'ADDRESS',
+      help: `with --clone, for cloud-init: its name servers, with commas between them ${saved}`,
     },
     ...atOption,
     ...clusterOptions,
@@ -86,8 +101,12 @@ export const restore: Command = {
 /** Errors: USAGE. */
 function cloneParamsOf(options: Options, output: Output): CloneParams | undefined {
   const hasAddress = options.value('address') !== null;
-  if (hasAddress && !options.flag('clone')) throw new FalconError('USAGE', '--address needs --clone');
+  const [gateway, dns] = [options.value('gateway'), nameServersOf(options)];
+  const given = hasAddress ? 'address' : gateway !== null ? 'gateway' : dns.length > 0 ? 'dns' : null;
+  if (given !== null && !options.flag('clone')) throw new FalconError('USAGE', `--${given} needs --clone`);
   if (lacksPrefix(options.value('address') ?? ''))
     output.say('--address has no prefix or netmask: assuming /24');
-  return options.flag('clone') ? { address: hasAddress ? addressOf(options) : null } : undefined;
+  return options.flag('clone')
+    ? { address: hasAddress ? addressOf(options) : null, gateway, dns }
+    : undefined;
 }

@@ -37,6 +37,7 @@ export interface OpenedBackup {
   readonly manifest: BackupManifest;
   /** What a salvage could not prove intact, once the source was read. */
   readonly doubts: readonly Doubt[];
+  readonly interrupt: Interrupt;
   /** Reads all of it, unless it is salvaged. */
   verify(): Promise<RestoreSource>;
   /** Throws after a signal, or if a file was written since it was opened. */
@@ -102,6 +103,7 @@ function withLocal<T>({ choice, interrupt, output, work }: Job<T>): Promise<T> {
       return await work({
         manifest: salvaged?.manifest ?? manifestOf(file, opened.locate),
         doubts: salvaged?.doubts ?? [],
+        interrupt,
         verify: async () => salvaged ?? (await verifiedSource(reader)),
         requireUndisturbed() {
           interrupt.check();
@@ -142,7 +144,13 @@ async function withRemote<T>(
     return source;
   };
   try {
-    return await work({ manifest, doubts: [], verify, requireUndisturbed: () => interrupt.check() });
+    return await work({
+      manifest,
+      doubts: [],
+      interrupt,
+      verify,
+      requireUndisturbed: () => interrupt.check(),
+    });
   } finally {
     point.close();
   }

@@ -9,10 +9,17 @@ import { randomMac } from './import-devices.js';
 export interface CloneParams {
   /** Of the first NIC; null: that of the original. */
   readonly address: { readonly address: string; readonly prefix: number } | null;
+  /** For its cloud-init seed; null and empty: those of the original. */
+  readonly gateway: string | null;
+  readonly dns: readonly string[];
 }
 
 /** `name`: for libvirt. With an address of its own, the clone cannot use any of the original's. */
-export function cloneOf(vm: QemuVmConfig, name: string, { address }: CloneParams): QemuVmConfig {
+export function cloneOf(
+  vm: QemuVmConfig,
+  name: string,
+  { address }: Pick<CloneParams, 'address'>,
+): QemuVmConfig {
   const macs = new Map(cardsOf(vm).map(({ mac }) => [mac, randomMac()]));
   const uuid = randomUUID();
   return {

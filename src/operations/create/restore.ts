@@ -10,7 +10,14 @@ import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { usesNamespaces } from '../../api/host/lifecycle.js';
+import type { ImportContext } from '../../import/context.js';
+import { Differences } from '../../import/differences.js';
+import { Progress } from '../../import/progress.js';
+import { convertImage } from '../../import/qemu-image.js';
+import type { ImageFile } from '../../import/qemu-image.js';
+import { Scratch } from '../../import/scratch.js';
 import { withoutCpuFeatures } from '../../lib/domain.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { withBackup } from '../archive/opened-backup.js';
@@ -18,11 +25,12 @@ import type { BackupChoice, OpenedBackup } from '../archive/opened-backup.js';
 import type { PointChoice } from '../archive/points.js';
 import type { RestoreSource } from '../archive/restore-source.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
+import { reseed } from './clone-seed.js';
 import { cloneOf } from './clone.js';
 import type { CloneParams } from './clone.js';
 import { describeCluster, makeCluster, refuseUsed, requireHosts, settleCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
-import { firstDisks } from './storage.js';
+import { firstDisks, scratchPlace } from './storage.js';
 import { clusterNameOf } from './vm-name.js';
 import type { Output } from '../output.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
@@ -56,13 +64,26 @@ export function verifyArchive(file: string, output: Output, at?: PointChoice): P
 /** Does not start the VM. Errors: those of withBackup and makeCluster; nothing is left then. */
 export async function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
   refuseUsed(directory);
-  await withBackup(params, output, (backup) => restoreFrom(directory, backup, params, output));
+  const scratch = new Scratch(scratchPlace(directory, params.cluster));
+  try {
+    await withBackup(params, output, (backup) => {
+      const context = {
+        scratch,
+        progress: new Progress(output, backup.interrupt),
+        differences: new Differences(),
+      };
+      return restoreFrom(directory, backup, params, context, output);
+    });
+  } finally {
+    scratch.remove();
+  }
 }
 
 async function restoreFrom(
   directory: string,
   backup: OpenedBackup,
   params: RestoreParams,
+  context: ImportContext,
   output: Output,
 ): Promise<void> {
   const { clone } = params;
@@ -81,18 +102,23 @@ async function restoreFrom(
   const manifest = clone === undefined ? saved : { ...saved, vm: cloneOf(saved.vm, spec.name, clone) };
   const described = await describeRestored(directory, manifest, spec, params.machine, output);
   const isCheck = params.check === true;
-  const config = await settleCluster(directory, described, spec, output, {
+  const settled = await settleCluster(directory, described, spec, output, {
     importedCpu: manifest.vm.cpuModel,
     isCheck,
   });
-  await requireHosts(directory, config, { ...spec, dataBytes: saved.files[0]!.bytes }, output);
+  await requireHosts(directory, settled, { ...spec, dataBytes: saved.files[0]!.bytes }, output);
   const source = await backup.verify();
+  const seeded =
+    clone &&
+    (await reseed({ ...clone, directory, cluster: settled.cluster, vm: qemuVmOf(settled) }, source, context));
+  const config = { ...settled, vm: seeded?.vm ?? settled.vm };
   if (isCheck) return output.out(`the backup can be restored into ${directory}`);
   const fill = async (real: string): Promise<void> => {
     for (const part of partsOf(manifest.vm)) {
-      await restorePart({ directory: real, config }, source, part);
+      await restorePart({ directory: real, config }, source, part, seeded?.images.get(part.suffix), context);
       backup.requireUndisturbed();
     }
+    context.scratch.remove();
     // A clone is nobody's twin, but its address is checked as a restored VM's is.
     writeOrigin(real, { from: clone === undefined ? saved.cluster : config.cluster, allowTwin: false });
   };
@@ -108,6 +134,7 @@ async function restoreFrom(
     output.say(
       `warning: it has the IP addresses of ${saved.cluster}; on the same network, clone it with --address`,
     );
+  for (const note of seeded?.notes ?? []) output.out(note);
   output.out(
     `it is a clone of ${saved.cluster} with the MAC address ${manifest.vm.mac}; falcon up starts it`,
   );
@@ -154,15 +181,24 @@ async function describeRestored(
   });
 }
 
-async function restorePart(place: ClusterPlace, source: RestoreSource, part: BackupPart): Promise<void> {
+/** `instead`: replaces what the backup has. */
+async function restorePart(
+  place: ClusterPlace,
+  source: RestoreSource,
+  part: BackupPart,
+  instead: ImageFile | undefined,
+  { progress }: ImportContext,
+): Promise<void> {
   if (part.role === 'disk') {
     const target = firstDisks(place)[part.index]!;
     mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
-    return source.writeDisk(part.index, target);
+    return instead === undefined
+      ? source.writeDisk(part.index, target)
+      : convertImage(instead, target, progress);
   }
   const scratch = join(place.directory, 'part.partial');
   try {
-    const path = await source.locate(part, scratch);
+    const path = instead?.path ?? (await source.locate(part, scratch));
     if (path === null) return;
     if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
     else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);

@@ -1,8 +1,9 @@
 /**
- * Debian's own GRUB and cloud-init bring up a VM that `falcon create` has made. An SSH session to it outlives the primary.
+ * Debian's own GRUB and cloud-init bring up a VM that `falcon create` has made. An SSH session to it outlives the primary,
+ * and its clone has a network and a login.
  * TAP_GREP=/trixie.*uefi/ runs one combination.
  */
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -19,6 +20,7 @@ import { temporaryDirectory } from '../../support/directory.js';
 import { shell } from '../../support/disk-images.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
+import { key, loading, logins } from '../../support/user-data.js';
 
 const cannot = whyNoNamespaces();
 const stepMs = 900_000;
@@ -68,28 +70,111 @@ function ssh({ place: { config } }: LiveCluster, folder: string, command: string
   ];
 }
 
+async function buildImage(release: string): Promise<string> {
+  const built = await runLong(join(repositoryRoot, 'cluster/image/cloud'), [release], {}, stepMs);
+  if (built.status !== 0) throw new Error(built.err.slice(-2000));
+  return built.out.trim();
+}
+
+async function untilLogin(cluster: LiveCluster, folder: string): Promise<void> {
+  const logsIn = async (): Promise<boolean> =>
+    (await execute(ssh(cluster, folder, 'true'), 90_000)).status === 0;
+  if (await waitUntil(logsIn, { timeoutMs: stepMs, everyMs: 3000 })) return;
+  const console = readFileSync(
+    join(cluster.directory, (await cluster.primary()).node, 'console.log'),
+    'latin1',
+  );
+  throw new Error(`no login; the console ends with: ${console.slice(-3000)}`);
+}
+
+function inGuest(cluster: LiveCluster, folder: string, command: string, input = ''): string {
+  const [program, ...args] = ssh(cluster, folder, command);
+  return execFileSync(program, args, { input, encoding: 'utf8', timeout: stepMs }).trim();
+}
+
+/** The unit test holds `falcon create` to the same tables. */
+function compareWithCloudInit(t: Test, cluster: LiveCluster, folder: string): void {
+  const oracle = readFileSync(join(repositoryRoot, 'test/support/cloud-init-oracle.py'), 'utf8');
+  const encoded = Object.entries({ ...loading, ...logins }).map(
+    ([name, [data]]) => [name, Buffer.from(data).toString('base64')] as const,
+  );
+  inGuest(cluster, folder, 'cat >oracle.py', oracle);
+  const question = JSON.stringify({ key, cases: Object.fromEntries(encoded) });
+  const answers = JSON.parse(inGuest(cluster, folder, 'python3 oracle.py', question)) as Record<
+    string,
+    Record<'loads' | 'logsIn', boolean>
+  >;
+  for (const [name, [, refusal]] of Object.entries(loading))
+    t.equal(answers[name]?.loads, refusal === null, name);
+  for (const [name, [, refusal]] of Object.entries(logins))
+    t.equal(answers[name]?.logsIn, refusal === null, name);
+}
+
+t.test(
+  'user data with users of its own, and a clone',
+  cannot === null ? { timeout: 3 * stepMs } : { skip: cannot },
+  async (t) => {
+    const folder = temporaryDirectory(t);
+    shell(folder, "ssh-keygen -q -t ed25519 -N '' -f id");
+    const more = 'users: [{name: admin}, default]\nbootcmd:\n  - "echo on two\n  lines >/etc/lines"\n';
+    writeFileSync(join(folder, 'user-data'), `${userData}${more}`);
+    const placing = ['--nodes', '1', '--accelerator', 'tcg'];
+    const original = await LiveCluster.initBy(
+      (_init, ...args) => falcon('create', ...args),
+      t,
+      ...[
+        await buildImage('bookworm'),
+        ...placing,
+        '--memory',
+        '512M',
+        '--hostname',
+        'shop',
+        '--gateway',
+        '10.77.1.100',
+      ],
+      ...['--ssh-key', join(folder, 'id.pub'), '--user-data', join(folder, 'user-data')],
+    );
+    t.match(await original.up(), { status: 0 });
+    await untilLogin(original, folder);
+    t.equal(inGuest(original, folder, 'echo $(id -un admin) $(cat /etc/lines)'), 'admin on two lines');
+    compareWithCloudInit(t, original, folder);
+    const hostKey = 'cat /etc/ssh/ssh_host_ed25519_key.pub';
+    const originalKey = inGuest(
+      original,
+      folder,
+      `cloud-init status --wait >/dev/null; echo kept >note; sync; ${hostKey}`,
+    );
+    const backup = join(folder, 'backup');
+    t.match(await falcon('backup', original.directory, '--repository', backup), { status: 0 });
+    original.clear();
+
+    const clone = await LiveCluster.initBy(
+      (_init, ...args) => falcon('restore', ...args),
+      t,
+      ...[backup, '--clone', '--address', '10.77.1.51/24', ...placing],
+    );
+    t.match(await clone.up(), { status: 0 });
+    await untilLogin(clone, folder);
+    t.equal(
+      inGuest(clone, folder, 'echo $(hostname) $(cat note) $(hostname -I | cut -d" " -f1)'),
+      'c kept 10.77.1.51',
+    );
+    t.match(inGuest(clone, folder, 'ip route'), 'default via 10.77.1.100');
+    t.not(inGuest(clone, folder, hostKey), originalKey);
+  },
+);
+
 for (const { release, firmware, dhcp } of combinations) {
   const name = `${release} by ${firmware}, with ${dhcp ? 'DHCP' : 'a static address'}`;
   t.test(name, cannot === null ? { timeout: 3 * stepMs } : { skip: cannot }, async (t) => {
-    const built = await runLong(join(repositoryRoot, 'cluster/image/cloud'), [release], {}, stepMs);
-    if (built.status !== 0) throw new Error(built.err.slice(-2000));
+    const image = await buildImage(release);
     const folder = temporaryDirectory(t);
     shell(folder, "ssh-keygen -q -t ed25519 -N '' -f id");
     writeFileSync(join(folder, 'user-data'), userData);
     const cluster = await LiveCluster.initBy(
       (_init, ...args) => falcon('create', ...args),
       t,
-      ...[
-        built.out.trim(),
-        '--firmware',
-        firmware,
-        '--memory',
-        '512M',
-        '--disk',
-        '1.25G',
-        '--hostname',
-        'shop',
-      ],
+      ...[image, '--firmware', firmware, '--memory', '512M', '--disk', '1.25G', '--hostname', 'shop'],
       ...['--ssh-key', join(folder, 'id.pub'), '--user-data', join(folder, 'user-data')],
       ...(dhcp ? ['--dhcp'] : ['--gateway', '10.77.1.100']),
     );
@@ -98,15 +183,7 @@ for (const { release, firmware, dhcp } of combinations) {
     t.notMatch(up.out, /clients reach/, 'nobody has connected yet');
     if (dhcp) serveDhcp(t, cluster, folder);
 
-    const logsIn = async (): Promise<boolean> =>
-      (await execute(ssh(cluster, folder, 'true'), 90_000)).status === 0;
-    if (!(await waitUntil(logsIn, { timeoutMs: stepMs, everyMs: 3000 }))) {
-      const console = readFileSync(
-        join(cluster.directory, (await cluster.primary()).node, 'console.log'),
-        'latin1',
-      );
-      throw new Error(`no login; the console ends with: ${console.slice(-3000)}`);
-    }
+    await untilLogin(cluster, folder);
     const session = new Session(ssh(cluster, folder, 'exec sh'));
     t.teardown(() => session.close());
     t.equal(
