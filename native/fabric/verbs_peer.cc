@@ -10,8 +10,26 @@ namespace falcon {
 namespace {
 
 constexpr size_t kStagingAlignment = 64;
+// PostWord always posts inline, whatever the options say.
+constexpr uint32_t kMinInlineBytes = sizeof(uint64_t);
+constexpr uint32_t kMaxInlineBytes = 1024;
 
 uint64_t Address(const std::byte* at) { return reinterpret_cast<uint64_t>(at); }
+
+// An inline write has one piece, because some providers garble several and report no error: bnxt_re
+// of rdma-core 37 to 46 overlaps them, and irdma of 39.0 sends only the first.
+ibv_sge JoinPieces(std::span<const std::span<const std::byte>> pieces, size_t bytes,
+                   std::span<std::byte, kMaxInlineBytes> joined) {
+  const auto length = static_cast<uint32_t>(bytes);
+  if (pieces.size() == 1) return {Address(pieces[0].data()), length, 0};
+  std::byte* end = joined.data();
+  for (const std::span<const std::byte> piece : pieces) {
+    if (piece.empty()) continue;
+    std::memcpy(end, piece.data(), piece.size());
+    end += piece.size();
+  }
+  return {Address(joined.data()), length, 0};
+}
 
 }  // namespace
 
@@ -59,12 +77,13 @@ Status VerbsPeer::MakeSpare() {
   wanted.cap.max_send_sge = Fabric::kMaxPieces;
   wanted.cap.max_recv_sge = 1;
   // A device refuses more inline bytes than it can take instead of granting fewer.
-  for (uint32_t inline_bytes = options_->inline_bytes;; inline_bytes /= 2) {
+  const uint32_t most = std::clamp(options_->inline_bytes, kMinInlineBytes, kMaxInlineBytes);
+  for (uint32_t inline_bytes = most;; inline_bytes /= 2) {
     wanted.cap.max_inline_data = inline_bytes;
     ibv_qp_init_attr granted = wanted;
     made->pair.reset(ibv_create_qp(device_->domain.get(), &granted));
     if (made->pair != nullptr) {
-      inline_bytes_ = std::min(inline_bytes, granted.cap.max_inline_data);
+      inline_bytes_ = std::min({options_->inline_bytes, inline_bytes, granted.cap.max_inline_data});
       spare_ = std::move(made);
       return Ok();
     }
@@ -178,17 +197,9 @@ Status VerbsPeer::Stage(size_t bytes, std::byte** at, uint32_t* lkey) {
 
 // Turns pieces into what the device gathers: registered ones as they are, the others copied side by
 // side.
-Status VerbsPeer::Gather(std::span<const std::span<const std::byte>> pieces, size_t bytes,
+Status VerbsPeer::Gather(std::span<const std::span<const std::byte>> pieces,
                          std::span<const VerbsSource> sources, std::span<ibv_sge> gathered,
                          int* count) {
-  if (bytes <= inline_bytes_) {
-    for (const std::span<const std::byte> piece : pieces) {
-      if (!piece.empty())
-        gathered[static_cast<size_t>((*count)++)] = {Address(piece.data()),
-                                                     static_cast<uint32_t>(piece.size()), 0};
-    }
-    return Ok();
-  }
   const auto source_of = [&](std::span<const std::byte> piece) {
     return std::find_if(sources.begin(), sources.end(), [&](const VerbsSource& source) {
       return piece.data() >= source.memory.data() &&
@@ -235,19 +246,21 @@ Status VerbsPeer::Write(uint64_t remote, uint32_t rkey,
     return status;
   }
   std::array<ibv_sge, Fabric::kMaxPieces> gathered{};
-  int count = 0;
-  status = Gather(pieces, bytes, sources, gathered, &count);
-  if (!status.ok()) {
-    RequestCompletion();
-    return status;
-  }
+  std::array<std::byte, kMaxInlineBytes> joined;  // the provider copies it during the post
   ibv_send_wr request{};
   request.opcode = IBV_WR_RDMA_WRITE;
   request.sg_list = gathered.data();
-  request.num_sge = count;
   request.wr.rdma.remote_addr = remote;
   request.wr.rdma.rkey = rkey;
-  if (count > 0 && bytes <= inline_bytes_) {
+  if (bytes > inline_bytes_) {
+    status = Gather(pieces, sources, gathered, &request.num_sge);
+    if (!status.ok()) {
+      RequestCompletion();
+      return status;
+    }
+  } else if (bytes > 0) {
+    gathered[0] = JoinPieces(pieces, bytes, joined);
+    request.num_sge = 1;
     request.send_flags = IBV_SEND_INLINE;
     ++counters_->inlined;
   }

@@ -131,7 +131,7 @@ class VerbsPeer {
   Status PostReceives();
   Status Usable();
   [[gnu::noinline]] Status Stage(size_t bytes, std::byte** at, uint32_t* lkey);
-  Status Gather(std::span<const std::span<const std::byte>> pieces, size_t bytes,
+  Status Gather(std::span<const std::span<const std::byte>> pieces,
                 std::span<const VerbsSource> sources, std::span<ibv_sge> gathered, int* count);
   // `bytes` count only for asking for completions.
   Status Post(ibv_send_wr* request, const Slot& slot, size_t bytes, bool signaled);
