@@ -1,31 +1,23 @@
 #include "addon/rdma_probe.h"
 
-#include <unistd.h>
-
 #include <vector>
 
 #include "addon/convert.h"
 #include "fabric/verbs.h"
+#include "log/ring_probe.h"
 
 namespace falcon::addon {
 namespace {
-
-constexpr useconds_t kProbePollUs = 200;
 
 PeerId PeerIn(const Napi::Value& value) {
   return static_cast<PeerId>(value.ToNumber().Uint32Value());
 }
 
-// The wait is bounded: the fabric breaks a connection that stalls.
 Status WriteAndRead(Fabric& fabric, PeerId peer, std::span<const std::byte> bytes,
                     std::span<std::byte> into) {
   if (Status s = fabric.Write(peer, {0, 0}, std::span(&bytes, 1)); !s.ok()) return s;
   if (Status s = fabric.Read(peer, {0, 0}, into); !s.ok()) return s;
-  while (fabric.Completed(peer) < fabric.Posted(peer)) {
-    if (fabric.State(peer) != PeerState::kUp) return {"FABRIC_DOWN", fabric.BrokenBecause(peer)};
-    if (fabric.Poll() == 0) usleep(kProbePollUs);
-  }
-  return Ok();
+  return AwaitCompletions(fabric, peer);
 }
 
 }  // namespace
@@ -36,6 +28,7 @@ Napi::Function RdmaProbe::Define(Napi::Env env) {
       {InstanceMethod("link", &RdmaProbe::Link),
        InstanceMethod("descriptor", &RdmaProbe::Descriptor),
        InstanceMethod("connect", &RdmaProbe::Connect), InstanceMethod("echo", &RdmaProbe::Echo),
+       InstanceMethod("sendRecords", &RdmaProbe::SendRecords),
        InstanceMethod("close", &RdmaProbe::Close)});
 }
 
@@ -75,6 +68,11 @@ Napi::Value RdmaProbe::Echo(const Napi::CallbackInfo& info) {
   std::vector<std::byte> back(bytes.size());
   if (Throw(info.Env(), WriteAndRead(*fabric_, PeerIn(info[0]), bytes, back))) return {};
   return Napi::Buffer<std::byte>::Copy(info.Env(), back.data(), back.size());
+}
+
+void RdmaProbe::SendRecords(const Napi::CallbackInfo& info) {
+  if (ThrowIfClosed(info.Env())) return;
+  Throw(info.Env(), ProbeRing(*fabric_, PeerIn(info[0])));
 }
 
 void RdmaProbe::Close(const Napi::CallbackInfo& /*info*/) { fabric_.reset(); }

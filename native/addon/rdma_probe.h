@@ -20,6 +20,7 @@ class RdmaProbe : public Napi::ObjectWrap<RdmaProbe> {
   Napi::Value Descriptor(const Napi::CallbackInfo& info);
   void Connect(const Napi::CallbackInfo& info);      // (peer, connection, descriptor)
   Napi::Value Echo(const Napi::CallbackInfo& info);  // (peer, bytes): writes, then reads back
+  void SendRecords(const Napi::CallbackInfo& info);  // (peer): see ProbeRing
   void Close(const Napi::CallbackInfo& info);
   bool ThrowIfClosed(Napi::Env env) const;
 

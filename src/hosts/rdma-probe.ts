@@ -2,10 +2,9 @@
  * One host's part of the RDMA test of `falcon doctor`. The probe has the node's settings, and queue pairs and memory of its own,
  * so it works beside a running replica. It lives until it is closed or the session ends.
  */
-import { randomBytes } from 'node:crypto';
-
 import { loadNative, withNativeErrors } from '../adapters/addon/native.js';
 import type { NativeLink, NativeRdmaProbe } from '../adapters/addon/native.js';
+import { testWrites } from '../adapters/addon/rdma-writes.js';
 import { verbsOptions } from '../adapters/addon/verbs-options.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
@@ -32,7 +31,7 @@ const patience = { timeout: 17, retry: 3 };
 
 const probes = new Map<string, NativeRdmaProbe>();
 
-/** Only `open` returns an endpoint. Errors: VERBS_OPEN, FABRIC_REGION, FABRIC_CONNECT, FABRIC_DOWN, REQUEST_INVALID. */
+/** Only `open` returns an endpoint. Errors: VERBS_OPEN, FABRIC_REGION, FABRIC_CONNECT, FABRIC_DOWN, FABRIC_CORRUPT, REQUEST_INVALID. */
 export function runRdmaProbeStep(
   config: ClusterConfig,
   node: NodeConfig,
@@ -47,7 +46,7 @@ export function runRdmaProbeStep(
   }
   const peer = indexOf(config, request.peer);
   if (probe === undefined) throw new FalconError('REQUEST_INVALID', 'the RDMA probe is not open');
-  if (request.step === 'write') write(probe, peer);
+  if (request.step === 'write') testWrites(probe, peer);
   else withNativeErrors(() => probe.connect(peer, request.connection, request.descriptor));
   return null;
 }
@@ -59,12 +58,6 @@ function open(key: string, config: ClusterConfig, node: NodeConfig): RdmaEndpoin
   const probe = withNativeErrors(() => new RdmaProbe(options, self, bounds.rdmaProbeBytes));
   probes.set(key, probe);
   return { link: probe.link(), descriptor: probe.descriptor() };
-}
-
-function write(probe: NativeRdmaProbe, peer: number): void {
-  const written = randomBytes(bounds.rdmaProbeBytes);
-  if (!written.equals(withNativeErrors(() => probe.echo(peer, written))))
-    throw new FalconError('FABRIC_DOWN', 'the data read back differs from the data written');
 }
 
 function indexOf({ nodes }: ClusterConfig, node: string): number {

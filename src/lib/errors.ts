@@ -138,6 +138,7 @@ export const errorTable = {
   FABRIC_UNKNOWN: { severity: 'fatal', exit: x.configuration, text: 'there is no such fabric' },
   VERBS_OPEN: { severity: 'fatal', exit: x.configuration, text: 'the RDMA device cannot be used' },
   FABRIC_CONNECT: { severity: 'error', exit: x.failure, text: 'the fabric cannot reach a peer' },
+  FABRIC_CORRUPT: { severity: 'error', exit: x.failure, text: 'the fabric loses or changes data' },
   FABRIC_BUSY: { severity: 'warning', exit: x.failure, text: 'the fabric takes no more work now' },
   CPU_SHORTAGE: { severity: 'warning', exit: x.failure, text: 'the host is short of CPU' },
   LINK_SLOW: { severity: 'warning', exit: x.failure, text: 'the links between the members are slow' },

@@ -66,6 +66,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'The VM is [slower until the load ends](../concepts/crowded-hosts.md). Move VMs or other work off the host.',
   LINK_SLOW:
     'The VM stays protected, but each response waits for a round trip. Check the network between the hosts.',
+  FABRIC_CORRUPT: "Update rdma-core and the NIC's firmware, or set `fabric` to `tcp`.",
   FABRIC_DOWN: "Falcon reconnects by itself. If it cannot, check the peer's host and the link.",
   FABRIC_GRANT: retried,
   FABRIC_REGION: 'Check free memory and the locked-memory limit with `falcon doctor`.',

@@ -1,6 +1,7 @@
 // The verbs fabric: the conformance suite with all members in this process, each on its own RDMA
 // device where there are several; then what only real queue pairs show. Where there is no RDMA
 // device every case is skipped: cluster/softroce/run makes some.
+#include <dlfcn.h>
 #include <sys/resource.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -10,12 +11,15 @@
 #include <memory>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "check.h"
 #include "fabric/verbs.h"
+#include "fabric/verbs_objects.h"
 #include "fabric_conformance.h"
 #include "fabric_verbs_bed.h"
+#include "log/ring_probe.h"
 #include "os/clock.h"
 
 namespace {
@@ -378,7 +382,54 @@ TEST(devices_and_options_are_checked) {
   CHECK((link.link_layer != "ethernet" || link.gid.find('.') != std::string::npos));
 }
 
+// What the provider does with a work request, in place of soft-RoCE's own rule.
+enum class Provider : uint8_t { kCorrect, kFirstInlinePiece, kFirstGatheredPiece, kShortInline };
+Provider provider = Provider::kCorrect;
+int (*real_post_send)(ibv_qp*, ibv_send_wr*, ibv_send_wr**) = nullptr;
+
+int PostAsProvider(ibv_qp* pair, ibv_send_wr* request, ibv_send_wr** refused) {
+  const bool is_inline = (request->send_flags & IBV_SEND_INLINE) != 0;
+  if (provider == (is_inline ? Provider::kFirstInlinePiece : Provider::kFirstGatheredPiece))
+    request->num_sge = std::min(request->num_sge, 1);
+  if (provider == Provider::kShortInline && is_inline)
+    request->sg_list[0].length = std::min(request->sg_list[0].length, 48u);
+  return real_post_send(pair, request, refused);
+}
+
+Status ProbeWith(Provider rule, uint32_t inline_bytes) {
+  VerbsBed bed;
+  bed.options[0].inline_bytes = inline_bytes;
+  bed.Start(0);
+  bed.Start(1);
+  CHECK(bed.Connect(0, 1).ok());
+  provider = rule;
+  Status status = falcon::ProbeRing(bed.at(0), 1);
+  provider = Provider::kCorrect;
+  return status;
+}
+
+TEST(records_arrive_through_a_provider_that_sends_only_the_first_inline_piece) {
+  for (const uint32_t inline_bytes : {0u, 64u, 256u, 1024u})
+    CHECK(ProbeWith(Provider::kFirstInlinePiece, inline_bytes).ok());
+}
+
+TEST(the_probe_finds_a_provider_that_garbles_records) {
+  CHECK(Is(ProbeWith(Provider::kFirstGatheredPiece, 256), "FABRIC_CORRUPT"));
+  const Status status = ProbeWith(Provider::kShortInline, 256);
+  CHECK(Is(status, "FABRIC_CORRUPT"));
+  CHECK(status.detail() == "a log record of 64 bytes did not arrive intact");
+}
+
 }  // namespace
+
+// Takes the place of libibverbs' function in this program.
+extern "C" ibv_context* ibv_open_device(ibv_device* device) {
+  static const auto real = reinterpret_cast<decltype(&ibv_open_device)>(
+      dlvsym(RTLD_NEXT, "ibv_open_device", "IBVERBS_1.1"));
+  ibv_context* context = real(device);
+  if (context != nullptr) real_post_send = std::exchange(context->ops.post_send, PostAsProvider);
+  return context;
+}
 
 int main(int argc, char** argv) {
   falcon::test::AddConformanceCases<VerbsBed>();

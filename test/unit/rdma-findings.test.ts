@@ -54,6 +54,20 @@ await t.test('every pair is tested in both directions', async (t) => {
   t.same(await examine({}, configWith({ fabric: 'tcp' })), []);
 });
 
+await t.test(
+  'lost records name the fabric, also for a witness, which would not fall back to tcp',
+  async (t) => {
+    const nodes = config.nodes.map((node) => ({ ...node, vm: node.name !== 'h3' }));
+    const last = async (code: 'FABRIC_CORRUPT' | 'FABRIC_DOWN'): Promise<string | undefined> =>
+      (await examine({ 'h3 write h2': new FalconError(code, 'lost') }, { ...config, nodes })).at(-1);
+    t.equal(
+      await last('FABRIC_CORRUPT'),
+      'bad RDMA write h2, h3: the verbs fabric corrupts writes from h3 (mlx5_0) to h2: lost',
+    );
+    t.equal(await last('FABRIC_DOWN'), 'RDMA write h2, h3');
+  },
+);
+
 await t.test('a host that cannot take part is named, and the others are tested', async (t) => {
   for (const [fault, finding] of [
     ['no link', 'bad RDMA port h1: no link'],

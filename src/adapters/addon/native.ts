@@ -169,6 +169,8 @@ export interface NativeRdmaProbe {
   connect(peer: number, connection: number, descriptor: string): void;
   /** Writes into the peer's memory, and returns what is read there afterwards. */
   echo(peer: number, bytes: Uint8Array): Uint8Array;
+  /** Writes log records of many sizes into the peer's memory, and reads them back. Throws FABRIC_CORRUPT. */
+  sendRecords(peer: number): void;
   close(): void;
 }
 

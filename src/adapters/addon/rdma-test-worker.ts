@@ -1,11 +1,10 @@
 /** The thread of rdma-test.ts. A step that fails ends it with its error. */
-import { randomBytes } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
 
-import { assert } from '../../lib/assert.js';
 import { bounds } from '../../lib/bounds.js';
 import { loadNative } from './native.js';
 import type { NativeVerbsOptions } from './native.js';
+import { testWrites } from './rdma-writes.js';
 
 export interface RdmaTestSetting {
   readonly options: NativeVerbsOptions;
@@ -22,9 +21,6 @@ const probe = new (loadNative().RdmaProbe)(options, self, bounds.rdmaProbeBytes)
 
 parentPort?.on('message', (request: RdmaTestStep) => {
   if (request.step === 'connect') probe.connect(peer, request.connection, request.descriptor);
-  if (request.step === 'write') {
-    const written = randomBytes(bounds.rdmaProbeBytes);
-    assert(written.equals(probe.echo(peer, written)), 'the data read back is the data written');
-  }
+  if (request.step === 'write') testWrites(probe, peer);
   parentPort?.postMessage(request.step === 'open' ? probe.descriptor() : '');
 });

@@ -24,6 +24,7 @@ interface End extends RdmaEndpoint {
 const portRemedy = 'compare "rdma link show" and ibv_devinfo with nodes[].rdma and verbs.pkey';
 const pathRemedy =
   'check that both ports are on one network that carries their MTU and, for RoCE, UDP port 4791';
+const driverRemedy = "update rdma-core and the NIC's firmware, or use the tcp fabric";
 
 /** One finding for each of `subjects`, and one for each of its peers among `nodes` with a usable port. None on another fabric. */
 export async function rdmaFindings(
@@ -49,7 +50,7 @@ export async function rdmaFindings(
   for (const [i, one] of usable.entries())
     for (const other of usable.slice(i + 1))
       if (subjects.includes(one.name) || subjects.includes(other.name))
-        findings.push(excused(await testPair(one, other), one.name, other.name));
+        findings.push(await testPair(one, other, (finding) => excused(finding, one.name, other.name)));
   // A probe that cannot be reached ends with its session.
   await Promise.allSettled(ends.map(({ host }) => host.probeRdma({ step: 'close' })));
   return findings;
@@ -73,7 +74,8 @@ async function open(name: string, host: ProbeHost): Promise<{ finding: Finding; 
   }
 }
 
-async function testPair(one: End, other: End): Promise<Finding> {
+/** `excused` is not applied to corruption: that breaks no connection, so no member falls back to tcp. */
+async function testPair(one: End, other: End, excused: (finding: Finding) => Finding): Promise<Finding> {
   const subject = `${one.name}, ${other.name}`;
   const more = { what: `RDMA write ${subject}`, subject };
   const connection = randomInt(1, 2 ** 47);
@@ -83,11 +85,15 @@ async function testPair(one: End, other: End): Promise<Finding> {
       try {
         await from.host.probeRdma({ step, peer, connection, descriptor });
       } catch (error) {
-        const found = `${from.name} cannot ${step} to ${peer}: ${asFalconError(error).detail}`;
-        return findingOf('rdma-write', 'bad', found, pathRemedy, more);
+        const { code, detail } = asFalconError(error);
+        const bad = (what: string, remedy: string): Finding =>
+          findingOf('rdma-write', 'bad', `${what} to ${peer}: ${detail}`, remedy, more);
+        return code === 'FABRIC_CORRUPT'
+          ? bad(`the verbs fabric corrupts writes from ${from.name} (${from.link.device})`, driverRemedy)
+          : excused(bad(`${from.name} cannot ${step}`, pathRemedy));
       }
     }
   }
-  const found = `${formatBytes(bounds.rdmaProbeBytes)} written and read back, both ways`;
+  const found = `${formatBytes(bounds.rdmaProbeBytes)} and log records written and read back, both ways`;
   return findingOf('rdma-write', 'good', found, '', more);
 }

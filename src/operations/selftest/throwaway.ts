@@ -19,6 +19,7 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
 import { blockedText, portFindings } from '../port-findings.js';
+import { rdmaFindings } from '../check/rdma-findings.js';
 import { rehearseCluster } from '../check/rehearsal.js';
 import { requirePassed } from '../check/verdict.js';
 import { addBootFile, withOwnBootFiles } from '../create/boot-files.js';
@@ -118,6 +119,13 @@ async function tryPaths({ host, config }: OpenCluster, { output }: Run): Promise
     if (state === 'warning') output.say(`warning: ${what}: ${found}`);
 }
 
+/** Replicas whose records do not arrive would only fail to elect a primary. Errors: SELFTEST_FAILED. */
+async function tryRdma(cluster: OpenCluster): Promise<void> {
+  const faults = (await rdmaFindings(cluster)).filter(({ state }) => state === 'bad');
+  const texts = faults.map(({ what, found, remedy }) => `${what}: ${found} (${remedy})`);
+  if (texts.length > 0) throw new FalconError('SELFTEST_FAILED', texts.join('; '));
+}
+
 async function startAndRun<T>(
   run: Run,
   cluster: OpenCluster,
@@ -129,6 +137,7 @@ async function startAndRun<T>(
   try {
     const vm = await checks.during('start', async () => {
       if (hasMachines(cluster)) await tryPaths(cluster, run);
+      await tryRdma(cluster);
       await awaitProtection({ cluster, deadline });
       client = new Client({
         send: (datagram) => agents.send(datagram),
