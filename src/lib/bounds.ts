@@ -302,6 +302,10 @@ export const defaultBounds = {
   /** How long a guest may take to flush and freeze its file systems, and how long they stay frozen at most. */
   agentFreezeMs: 30_000,
   agentFrozenMs: 5_000,
+  /** The part of that time which is left to the agent for the thaw. */
+  agentThawMs: 500,
+  /** How often a thaw that fails is repeated if the agent does not report whether the guest is frozen. */
+  agentBlindThaws: 5,
   /** An agent that has been silent for so long has its parser reset. */
   agentResetMs: 3_000,
   /** How long an operator's request may take by default, and how large it and any reply may be. */

@@ -32,19 +32,23 @@ class Rig {
     return askAgent({ vm: this, agent: () => this.agent }, { execute, timeoutMs: 5000, ...more });
   }
 
-  /** Replies to the last request, in pieces. `body`: the JSON before the id. */
+  /** Replies to the last request, in pieces. */
   async reply(body: string): Promise<void> {
-    const { id } = JSON.parse(this.written.trim().split('\n').at(-1)!) as { id: number };
-    const line = Buffer.from(`{${body}, "id": ${id}}\n`);
+    const line = Buffer.from(`{${body}}\n`);
     for (let at = 0; at < line.length; at += 511) this.agent.receive(line.subarray(at, at + 511));
     await turn();
+  }
+
+  async answerSync(): Promise<void> {
+    await this.reply(`"return": ${/(\d+)\}\}\n$/.exec(this.written)?.[1]}`);
   }
 
   /** Returns once the agent has the request. */
   async sent(execute: string): Promise<{ readonly outcome: Promise<{ readonly reply: string }> }> {
     const outcome = this.ask(execute);
     outcome.catch(() => undefined);
-    await this.reply('"return": {}');
+    await this.answerSync();
+    await this.answerSync();
     return { outcome };
   }
 }
@@ -82,7 +86,7 @@ await t.test('a silent agent gets no request, and a slow one is replicated all t
   t.notMatch(rig.written, 'guest-exec');
 
   const { outcome } = await rig.sent('guest-fstrim');
-  await t.rejects((await rig.sent('guest-exec')).outcome, { code: 'AGENT_UNAVAILABLE', message: /busy/ });
+  await t.rejects(rig.ask('guest-exec'), { code: 'AGENT_UNAVAILABLE', message: /busy/ });
   clock.advance(5000);
   await turn();
   rig.barriers[0]!(true);
@@ -111,16 +115,6 @@ await t.test('what would stop or freeze the guest is refused, and so is a large 
   t.equal(rig.written, '');
 });
 
-await t.test('an agent that has half of a request from before a failover is reset', async (t) => {
-  const clock = new MockClock(t);
-  const rig = new Rig();
-  rig.agent.poll();
-  t.notMatch(rig.written, '\xff');
-  clock.advance(bounds.agentResetMs);
-  rig.agent.poll();
-  t.match(rig.written, '\xff\n{"execute":"guest-ping"}');
-});
-
 await t.test('addresses are checked, bounded and forgotten with the agent', async (t) => {
   const clock = new MockClock(t);
   const rig = new Rig();
@@ -128,6 +122,7 @@ await t.test('addresses are checked, bounded and forgotten with the agent', asyn
     clock.advance(bounds.agentAddressesMs);
     rig.agent.receive(Buffer.from('{"return": {}}\n'));
     rig.agent.refreshAddresses();
+    await rig.answerSync();
     const listed = addresses.map((address) => ({ 'ip-address': address, prefix: 24 }));
     await rig.reply(`"return": ${JSON.stringify([{ name, 'ip-addresses': listed }])}`);
   };

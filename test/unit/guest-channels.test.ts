@@ -53,7 +53,7 @@ await t.test('an agent that floods and reads nothing gets few requests', async (
   const frozen = '{"return":"frozen"}\n';
   agent.poll();
   agent.receive(Buffer.from(frozen.repeat(1000)));
-  t.ok(socket.writableLength < 100, 'a ping and a thaw');
+  t.ok(socket.writableLength < 100, 'one sync');
   for (let polls = 0; polls < 1000; polls++) {
     agent.poll();
     agent.receive(Buffer.from(frozen));

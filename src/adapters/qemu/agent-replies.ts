@@ -7,7 +7,6 @@ import { bounds } from '../../lib/bounds.js';
 import type { GuestAddress } from '../../lib/guest-usage.js';
 
 const replySchema = z.object({
-  id: z.int().optional(),
   return: z.unknown().optional(),
   error: z.object({ desc: z.string() }).optional(),
 });
@@ -17,8 +16,10 @@ export interface Reply extends z.infer<typeof replySchema> {
   readonly text: string;
 }
 
-/** Kept of a line that is too long. The agent puts the id at the end. */
-const tailChars = 64;
+const tooLong: Reply = {
+  error: { desc: `the request has run, but its reply is longer than ${bounds.agentReplyMaxBytes} bytes` },
+  text: '',
+};
 
 export class ReplyReader {
   private unfinished = '';
@@ -26,11 +27,12 @@ export class ReplyReader {
 
   /** Returns the replies that this chunk completes. One that is too long becomes an error. */
   take(chunk: Buffer): Reply[] {
-    const pieces = chunk.toString('latin1').split('\n');
+    // 0xFF precedes the reply to a sync, and ends what is left of an earlier reply.
+    const pieces = chunk.toString('latin1').split(/[\n\xff]/);
     const rest = pieces.pop()!;
     const replies = pieces.flatMap((piece) => {
       this.append(piece);
-      const reply = this.isTooLong ? tooLong(this.unfinished) : parseReply(this.unfinished);
+      const reply = this.isTooLong ? tooLong : parseReply(this.unfinished);
       this.unfinished = '';
       this.isTooLong = false;
       return reply ?? [];
@@ -42,7 +44,7 @@ export class ReplyReader {
   private append(piece: string): void {
     this.unfinished += piece;
     this.isTooLong ||= this.unfinished.length > bounds.agentReplyMaxBytes;
-    if (this.isTooLong) this.unfinished = this.unfinished.slice(-tailChars);
+    if (this.isTooLong) this.unfinished = '';
   }
 }
 
@@ -57,15 +59,14 @@ function parseReply(line: string): Reply | null {
   }
 }
 
-function tooLong(tail: string): Reply | null {
-  const id = /"id": ?(\d+)\}\s*$/.exec(tail)?.[1];
-  const desc = `the request has run, but its reply is longer than ${bounds.agentReplyMaxBytes} bytes`;
-  return id === undefined ? null : { id: Number(id), error: { desc }, text: '' };
-}
+const infoSchema = z.object({
+  supported_commands: z.array(z.object({ name: z.string(), enabled: z.boolean() })),
+});
 
-/** The reply as the agent gives it to a request without an id. */
-export function textWithoutId({ id, text }: Reply): string {
-  return text.trim().replace(new RegExp(`, ?"id": ?${id}(?=\\}$)|(?<=^\\{)"id": ?${id}, ?`), '');
+/** From the result of `guest-info`; null: it is malformed. */
+export function isEnabledIn(result: unknown, command: string): boolean | null {
+  const commands = infoSchema.safeParse(result).data?.supported_commands;
+  return commands?.some(({ name, enabled }) => name === command && enabled) ?? null;
 }
 
 const interfacesSchema = z.array(

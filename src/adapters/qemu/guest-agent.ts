@@ -1,10 +1,9 @@
 /**
- * QEMU's guest agent, as the host talks to it.
+ * QEMU's guest agent, as the host talks to it. Any of its commands may be turned off.
  *
- * File systems are frozen only under a lease of this process. A guest that is found frozen without one is
- * thawed, regardless of what froze it: a backup that was killed, or another host before a failover.
+ * File systems are frozen only under a lease of this process, whose end thaws them whatever the agent has replied. A guest that
+ * is found frozen without one is thawed, regardless of what froze it: another host before a failover, or an earlier daemon.
  */
-import { randomInt } from 'node:crypto';
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
@@ -12,43 +11,31 @@ import { FalconError } from '../../lib/errors.js';
 import type { GuestAddress } from '../../lib/guest-usage.js';
 import { oneLine } from '../../lib/one-line.js';
 import { monotonicMs, waitUntil } from '../../lib/time.js';
-import { addressesIn, ReplyReader, textWithoutId } from './agent-replies.js';
-import type { Reply } from './agent-replies.js';
+import { AgentLink } from './agent-link.js';
+import type { AgentCommand, Outcome } from './agent-link.js';
+import { addressesIn, isEnabledIn, ReplyReader } from './agent-replies.js';
 
-export interface AgentCommand {
-  readonly execute: string;
-  readonly arguments?: Readonly<Record<string, unknown>> | undefined;
-}
-
-/** No JSON has this byte, so the agent's parser starts over. */
-const parserReset = Buffer.of(0xff, 0x0a);
+const thawCommand = { execute: 'guest-fsfreeze-thaw' };
 
 export class GuestAgent {
-  private readonly socket: Duplex;
+  private readonly link: AgentLink;
   private readonly onAnswer: () => void;
   private readonly reader = new ReplyReader();
-  /** The requests whose replies are awaited, by their ids. */
-  private readonly waiting = new Map<number, (reply: Reply | null) => void>();
   private isFreezing = false;
   private isPassing = false;
-  /** Each poll allows one thaw, so the guest cannot multiply requests. */
-  private mayThaw = false;
-  /** After a failover, the guest may still reply to requests of the previous primary. */
-  private lastId = randomInt(2 ** 40, 2 ** 47);
-  /** A status that was requested before this thaw is out of date. */
-  private thawId = 0;
+  private lease: NodeJS.Timeout | null = null;
+  /** Above 0 while the guest may be frozen, for an agent that does not report its status. */
+  private blindThawsLeft: number = bounds.agentBlindThaws;
   private answeredAt = -Infinity;
-  private resetAt = monotonicMs();
-  private frozenUntil = 0;
   private shutDownAt = 0;
-  private addressRequest = { id: -1, at: -Infinity };
+  private addressesAskedAt = -Infinity;
   private reported: readonly GuestAddress[] | null = null;
 
-  /** `onAnswer` is called for each answer. */
+  /** `onAnswer` is called for each reply, also for an error. */
   constructor(socket: Duplex, onAnswer: () => void) {
-    this.socket = socket;
+    this.link = new AgentLink(socket);
     this.onAnswer = onAnswer;
-    socket.once('close', () => this.waiting.forEach((end) => end(null)));
+    socket.once('close', () => this.endLease());
   }
 
   /** It has not started, or has stopped answering the polls. */
@@ -65,39 +52,52 @@ export class GuestAgent {
     return this.answeredAt > -Infinity;
   }
 
+  private get holdsFreeze(): boolean {
+    return this.isFreezing || this.lease !== null;
+  }
+
   receive(chunk: Buffer): void {
-    for (const reply of this.reader.take(chunk)) this.take(reply);
+    for (const reply of this.reader.take(chunk)) {
+      this.answeredAt = monotonicMs();
+      this.onAnswer();
+      this.link.take(reply);
+    }
   }
 
   askToShutDown(): void {
     if (monotonicMs() < this.shutDownAt) return;
     this.shutDownAt = monotonicMs() + bounds.agentShutdownMs;
-    this.send({ execute: 'guest-shutdown' });
+    this.link.send({ execute: 'guest-shutdown' });
   }
 
   /** May be called at any rate. */
   refreshAddresses(): void {
     const now = monotonicMs();
-    if (this.isMissing || now < this.frozenUntil || now < this.addressRequest.at + bounds.agentAddressesMs)
-      return;
-    this.addressRequest = { id: ++this.lastId, at: now };
-    this.send({ execute: 'guest-network-get-interfaces' }, this.lastId);
+    if (this.isMissing || this.holdsFreeze || now < this.addressesAskedAt + bounds.agentAddressesMs) return;
+    this.addressesAskedAt = now;
+    void this.link
+      .request({ execute: 'guest-network-get-interfaces' }, bounds.agentFirstAnswerMs)
+      .then((outcome) => {
+        if (typeof outcome !== 'string') this.reported = addressesIn(outcome.return);
+      });
   }
 
   async responds(limitMs: number): Promise<boolean> {
-    return (await this.request({ execute: 'guest-ping' }, limitMs)) !== null;
+    return this.isPassing || (await this.link.request(null, limitMs)) !== 'unsent';
   }
 
   /** Returns the text of the reply. Errors: AGENT_UNAVAILABLE if nothing was sent, AGENT_TIMEOUT, AGENT_FAILED. */
   async pass(command: AgentCommand, limitMs: number): Promise<string> {
-    if (this.isPassing || this.isBacklogged)
+    if (this.isPassing || this.link.isBacklogged)
       throw new FalconError('AGENT_UNAVAILABLE', 'it is busy with another request');
     this.isPassing = true;
-    const reply = await this.request(command, limitMs);
+    const outcome = await this.link.request(command, limitMs);
     this.isPassing = false;
-    if (reply === null) throw new FalconError('AGENT_TIMEOUT', `${command.execute} may still be running`);
-    if (reply.error !== undefined) throw new FalconError('AGENT_FAILED', errorText(reply.error));
-    return textWithoutId(reply);
+    if (outcome === 'unsent') throw new FalconError('AGENT_UNAVAILABLE', 'it does not respond');
+    if (outcome === 'unanswered')
+      throw new FalconError('AGENT_TIMEOUT', `${command.execute} may still be running`);
+    if (outcome.error !== undefined) throw new FalconError('AGENT_FAILED', errorText(outcome.error));
+    return outcome.text.trim();
   }
 
   /** Returns why the file systems are not frozen; null: they are, for bounds.agentFrozenMs at most. */
@@ -106,77 +106,68 @@ export class GuestAgent {
     const limits = { timeoutMs: bounds.agentFirstAnswerMs, everyMs: bounds.pollMs };
     if (!this.hasAnswered && !(await waitUntil(() => this.hasAnswered, limits)))
       return 'the guest agent has not responded yet';
-    if (this.isFreezing) return 'the guest agent is busy with another freeze';
+    if (this.holdsFreeze) return 'the guest agent is busy with another freeze';
     this.isFreezing = true;
-    this.frozenUntil = Infinity;
-    const reply = await this.request({ execute: 'guest-fsfreeze-freeze' }, bounds.agentFreezeMs);
+    const until = monotonicMs() + bounds.agentFreezeMs;
+    const ask = (execute: string): Promise<Outcome> => this.link.request({ execute }, until - monotonicMs());
+    const obstacle = await whyNoThaw(ask);
+    const outcome = obstacle === null ? await ask('guest-fsfreeze-freeze') : 'unsent';
     this.isFreezing = false;
-    const failure =
-      reply === null ? 'the guest agent does not respond' : reply.error && errorText(reply.error);
-    this.frozenUntil = failure === undefined ? monotonicMs() + bounds.agentFrozenMs : 0;
-    return failure ?? null;
+    const failure = obstacle ?? failureIn(outcome);
+    if (failure === null)
+      this.lease = setTimeout(() => this.thaw(), bounds.agentFrozenMs - bounds.agentThawMs);
+    // An error or a missing reply does not prove that nothing is frozen.
+    else if (outcome !== 'unsent') this.thaw();
+    return failure;
   }
 
-  /** Returns whether they were frozen until now. */
+  /** Returns whether they were frozen until now. A freeze in progress is another backup's, and is left alone. */
   thaw(): boolean {
-    const held = monotonicMs() < this.frozenUntil;
-    this.frozenUntil = 0;
-    this.thawId = ++this.lastId;
-    this.send({ execute: 'guest-fsfreeze-thaw' });
+    if (this.isFreezing) return false;
+    const held = this.endLease();
+    this.blindThawsLeft = bounds.agentBlindThaws;
+    this.link.send(thawCommand);
     return held;
   }
 
   /** To be called until the socket ends, since the agent may restart. */
   poll(): void {
-    this.mayThaw = true;
-    // A paused guest reads nothing, and neither does an agent that runs a freeze hook.
-    if (this.socket.writableLength > 0 || this.isFreezing) return;
-    // A checkpoint may hold the first part of a long request, whose rest never comes.
-    if (monotonicMs() >= Math.max(this.answeredAt, this.resetAt) + bounds.agentResetMs) {
-      this.resetAt = monotonicMs();
-      this.socket.write(parserReset);
-    }
-    if (this.hasAnswered) this.send({ execute: 'guest-fsfreeze-status' }, ++this.lastId);
-    else this.send({ execute: 'guest-ping' });
+    this.link.tend();
+    if (this.link.isIdle && !this.holdsFreeze) void this.thawIfFrozen();
   }
 
-  private take(reply: Reply): void {
-    if (reply.id !== undefined) this.waiting.get(reply.id)?.(reply);
-    if (reply.id === this.addressRequest.id) {
-      this.addressRequest.id = -1;
-      this.reported = addressesIn(reply.return);
-    }
-    if (reply.error !== undefined) return;
-    this.answeredAt = monotonicMs();
-    this.onAnswer();
-    if (reply.return !== 'frozen' || !this.mayThaw || monotonicMs() < this.frozenUntil) return;
-    if (reply.id !== undefined && reply.id < this.thawId) return;
-    this.mayThaw = false;
-    this.thaw();
+  private async thawIfFrozen(): Promise<void> {
+    const status = await this.link.request({ execute: 'guest-fsfreeze-status' }, bounds.agentResetMs);
+    // A guest that is paused may resume from a checkpoint in which it is frozen.
+    if (status === 'unsent') return void (this.blindThawsLeft = bounds.agentBlindThaws);
+    const state = status === 'unanswered' ? undefined : status.return;
+    if (state === 'thawed') this.blindThawsLeft = 0;
+    if (this.holdsFreeze || (state !== 'frozen' && this.blindThawsLeft === 0)) return;
+    const failure = failureIn(await this.link.request(thawCommand, bounds.agentResetMs));
+    this.blindThawsLeft = failure === null ? 0 : Math.max(this.blindThawsLeft - 1, 0);
   }
 
-  /** null: there was no reply in time, or the guest has ended. */
-  private request(command: AgentCommand, limitMs: number): Promise<Reply | null> {
-    const id = ++this.lastId;
-    return new Promise((resolve) => {
-      const end = (reply: Reply | null): void => {
-        clearTimeout(timer);
-        this.waiting.delete(id);
-        resolve(reply);
-      };
-      const timer = setTimeout(end, limitMs, null);
-      this.waiting.set(id, end);
-      this.send(command, id);
-    });
+  private endLease(): boolean {
+    const { lease } = this;
+    this.lease = null;
+    if (lease !== null) clearTimeout(lease);
+    return lease !== null;
   }
+}
 
-  private get isBacklogged(): boolean {
-    return this.socket.writableLength > bounds.agentBacklogMaxBytes;
-  }
+/** An agent whose thaw alone is turned off would freeze the guest for good. null: it can thaw. */
+async function whyNoThaw(ask: (execute: string) => Promise<Outcome>): Promise<string | null> {
+  const info = await ask('guest-info');
+  if (info === 'unsent') return failureIn(info);
+  const isEnabled = info === 'unanswered' ? null : isEnabledIn(info.return, thawCommand.execute);
+  // A trial runs the guest's thaw hook, so it is the second choice.
+  if (isEnabled === null) return failureIn(await ask(thawCommand.execute));
+  return isEnabled ? null : `${thawCommand.execute} is turned off in the guest agent`;
+}
 
-  private send(command: AgentCommand, id?: number): void {
-    if (!this.isBacklogged) this.socket.write(`${JSON.stringify({ ...command, id })}\n`);
-  }
+function failureIn(outcome: Outcome): string | null {
+  if (typeof outcome === 'string') return 'the guest agent does not respond';
+  return outcome.error === undefined ? null : errorText(outcome.error);
 }
 
 function errorText({ desc }: { readonly desc: string }): string {
