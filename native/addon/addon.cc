@@ -53,6 +53,19 @@ Napi::Value Redirect(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), ::dup2(from, to) == to ? 0 : errno);
 }
 
+// dataBytes(fd): the size of the file without its holes, or a negative errno.
+Napi::Value DataBytes(const Napi::CallbackInfo& info) {
+  const int fd = info[0].As<Napi::Number>().Int32Value();
+  off_t sum = 0;
+  for (off_t hole = 0;;) {
+    const off_t data = ::lseek(fd, hole, SEEK_DATA);
+    hole = data < 0 ? data : ::lseek(fd, data, SEEK_HOLE);
+    if (hole < 0)
+      return Napi::Number::New(info.Env(), static_cast<double>(errno == ENXIO ? sum : -errno));
+    sum += hole - data;
+  }
+}
+
 // exemptFromNumaBalancing(fd, bytes)
 void ExemptFile(const Napi::CallbackInfo& info) {
   ExemptFromNumaBalancing(info[0].As<Napi::Number>().Int32Value(),
@@ -105,6 +118,7 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   exports.Set("progressMembers", static_cast<double>(kMaxMembers));
   exports.Set("digestExtent", Napi::Function::New(env, ReadExtent, "digestExtent"));
   exports.Set("lockFile", Napi::Function::New(env, LockFile, "lockFile"));
+  exports.Set("dataBytes", Napi::Function::New(env, DataBytes, "dataBytes"));
   exports.Set("makeRealtime", Napi::Function::New(env, Realtime, "makeRealtime"));
   exports.Set("shareRealtimeBudget", Napi::Function::New(env, ShareBudget, "shareRealtimeBudget"));
   exports.Set("redirect", Napi::Function::New(env, Redirect, "redirect"));

@@ -6,7 +6,8 @@ import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
 import { revokeForMove } from '../adapters/disks/disk-files.js';
-import { existingPart, freeBytes, usedBytes } from '../adapters/host-facts.js';
+import { dataBytes } from '../adapters/data-bytes.js';
+import { existingPart, freeBytes } from '../adapters/host-facts.js';
 import { diskObjection } from '../adapters/new-devices.js';
 import type { ClusterConfig } from '../api/config/config.js';
 import { diskPlaces, nodeNamed, nodePaths, writeConfig } from '../api/directory/cluster.js';
@@ -85,7 +86,7 @@ export class DiskMove {
     if (volume === null) return null;
     const needed = this.moves
       .filter(({ to }) => volumeOf(to.path) === volume)
-      .reduce((sum, { from }) => sum + (isDevice(from.path) ? from.bytes : usedBytes(from.path)), 0);
+      .reduce((sum, { from }) => sum + (isDevice(from.path) ? from.bytes : dataBytes(from.path)), 0);
     const folder = existingPart(dirname(path));
     const free = freeBytes(folder);
     return needed > free

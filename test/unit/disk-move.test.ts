@@ -1,9 +1,19 @@
 /** One host's part of `falcon disk move`, and the command's refusals. long/disks/move runs it on a serving VM. */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  ftruncateSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import t from 'tap';
 
+import { dataBytes } from '../../src/adapters/data-bytes.js';
 import { DiskNoteFile, readNote } from '../../src/adapters/disks/disk-files.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { diskPlaces, loadConfig, nodePaths, writeConfig } from '../../src/api/directory/cluster.js';
@@ -87,4 +97,16 @@ void t.test('a move needs another server, and a running VM', async (t) => {
   const place = usedCluster(temporaryDirectory(t));
   await t.rejects(move(place, 'h3'), { code: 'USAGE', message: /witness/ });
   await t.rejects(move(place), { code: 'DAEMON_UNREACHABLE' });
+});
+
+void t.test('an image needs room for its data, not for its blocks or its link', (t) => {
+  const directory = temporaryDirectory(t);
+  const [image, link] = [join(directory, 'image'), join(directory, 'link')];
+  const file = openSync(image, 'w');
+  for (const at of [0, 8 << 20]) writeSync(file, Buffer.alloc(1 << 20, 1), 0, 1 << 20, at);
+  ftruncateSync(file, 64 << 20);
+  closeSync(file);
+  symlinkSync(image, link);
+  t.same([image, link, join(directory, 'absent'), '/dev/null'].map(dataBytes), [2 << 20, 2 << 20, 0, 0]);
+  t.end();
 });

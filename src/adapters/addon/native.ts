@@ -324,6 +324,8 @@ export interface NativeAddon {
   readonly spareMemoryBytes: () => number;
   /** As native/pages/extent_digests.h has it. The file must stay open until the result has come. */
   readonly digestExtent: (fd: number, extent: number) => Promise<{ pages: Buffer; holes: number }>;
+  /** The size of an open file without its holes, or a negative errno. */
+  readonly dataBytes: (fd: number) => number;
   /** Locks an open file exclusively until it is closed. Returns 0 or an errno. */
   readonly lockFile: (fd: number) => number;
   /** Redirects writes on the descriptor `to` to the open file `from`. Returns 0 or an errno. */

@@ -1,8 +1,8 @@
 /** `--storage`: where the disk images of a new VM are written, and where they stay. */
-import { existsSync, realpathSync, rmSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { usedBytes } from '../../adapters/host-facts.js';
+import { dataBytes } from '../../adapters/data-bytes.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { diskPlaces, disksFolder } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
@@ -29,7 +29,7 @@ export function removeFirstDisks(directory: string, config: ClusterConfig): void
 
 /** About what copies of these images take. A block device counts as nothing, since its use is unknown. */
 export function dataBytesOf(images: readonly { readonly path: string }[]): number {
-  return images.reduce((sum, { path }) => sum + (existsSync(path) ? usedBytes(realpathSync(path)) : 0), 0);
+  return images.reduce((sum, { path }) => sum + dataBytes(path), 0);
 }
 
 /** What temporary images lie beside: they may be as large as the disks. */
