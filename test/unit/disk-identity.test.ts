@@ -18,6 +18,7 @@ import type { Test } from 'tap';
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { DiskIdentity } from '../../src/adapters/disks/disk-identity.js';
 import { DiskPulse } from '../../src/adapters/disks/disk-pulse.js';
+import { isSameId } from '../../src/adapters/disks/fingerprint.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 
 const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
@@ -213,3 +214,25 @@ void t.test('after a stop, an added disk is the only one to be compared in full'
   const runs = [...history.runs, [2, 2, Number.MAX_SAFE_INTEGER]];
   t.same(new DiskNoteFile(directory, places).sealed, { ...history, sizes: [2, 2], runs });
 });
+
+void t.test(
+  'after a crash, a kernel that begins or ceases to report birth times replaces no image',
+  async (t) => {
+    const { directory, image, older } = await served(t, 'crash');
+    const record = join(directory, 'disk-identity.json');
+    const forgetBirths = (): void => {
+      const text = readFileSync(record, 'utf8');
+      t.match(text, /@[1-9]/);
+      writeFileSync(record, text.replaceAll(/(?<="\d+@)\d+/g, '0'));
+    };
+    forgetBirths();
+    t.equal(start(directory).note.content, 'whole');
+    forgetBirths();
+    renameSync(older, image);
+    t.equal(start(directory).note.content, 'outdated', 'the directory does not count as moved');
+    t.same(
+      ['5@0', '5@7', '5@8', '6@0'].map((id) => isSameId('5@7', id)),
+      [true, true, false, false],
+    );
+  },
+);

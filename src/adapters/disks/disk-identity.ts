@@ -25,6 +25,7 @@ import {
   digestOfNewest,
   fileId,
   isFingerprint,
+  isSameId,
   isUntouched,
   takeFingerprint,
   withImage,
@@ -82,7 +83,7 @@ export class DiskIdentity {
       const disk = this.disks.find(({ name, path }) => name === before.name && existsSync(path));
       return disk === undefined ? [] : [{ before, disk }];
     });
-    const moved = known.directory !== fileId(statSync(this.directory, { bigint: true }));
+    const moved = !isSameId(known.directory, fileId(statSync(this.directory, { bigint: true })));
     const { seal, run } = known;
     const hasAll = pairs.length === known.images.length;
     if (seal?.levelAt !== note.levelAt || !hasAll) {

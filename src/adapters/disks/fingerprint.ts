@@ -69,14 +69,14 @@ export function takeFingerprint({ name, path }: DiskPlace, before?: Fingerprint)
 /** Off the event loop: on NFS, stat first writes the file's dirty pages back. */
 export async function withPresentTime(before: Fingerprint, path: string): Promise<Fingerprint> {
   const status = await stat(path, { bigint: true });
-  const same = status.isFile() && fileId(status) === before.id;
+  const same = status.isFile() && isSameId(fileId(status), before.id);
   return same ? { ...before, modifiedMs: Number(status.mtimeMs) } : before;
 }
 
 /** For an image that was in use after `before` was taken. null: only its guest has changed it. Errors: DISK_FAILED. */
 export function changeSince(disk: DiskPlace, before: Expected, writes: LastWrites): ImageChange | null {
   const status = statSync(disk.path);
-  if (before.id !== undefined && takeFingerprint(disk).id !== before.id) return 'replaced';
+  if (before.id !== undefined && !isSameId(takeFingerprint(disk).id, before.id)) return 'replaced';
   const isOlder = status.isFile()
     ? status.mtimeMs < before.modifiedMs
     : withImage(disk.path, (file) => lacksSamples(file, before));
@@ -87,7 +87,7 @@ export function changeSince(disk: DiskPlace, before: Expected, writes: LastWrite
 /** For an image that has not been used since `before`. A file keeps its time when it is moved. */
 export function isUntouched(disk: DiskPlace, before: Fingerprint): boolean {
   const now = takeFingerprint(disk);
-  return now.modifiedMs === before.modifiedMs && (now.modifiedMs > 0 || now.id === before.id);
+  return now.modifiedMs === before.modifiedMs && (now.modifiedMs > 0 || isSameId(now.id, before.id));
 }
 
 /** Whether a file was written after all of its rightful writers had stopped. */
@@ -104,6 +104,16 @@ export function isEdited({ path, bytes }: DiskPlace, { untilMs, orphan }: LastWr
 /** Without the device number, which may change with a reboot. */
 export function fileId({ ino, birthtimeNs }: BigIntStats): string {
   return `${ino}@${birthtimeNs}`;
+}
+
+/**
+ * For ids of files and of devices. A birth time of 0 is unknown and matches any, since it depends on the kernel: the NFS
+ * client reports one only from Linux 6.17 on.
+ */
+export function isSameId(one: string, other: string): boolean {
+  const [a, b] = [one, other].map((id) => /^(\d+)@(-?\d+)$/.exec(id));
+  if (a == null || b == null) return one === other;
+  return a[1] === b[1] && (a[2] === b[2] || a[2] === '0' || b[2] === '0');
 }
 
 export function isFingerprint(value: unknown): value is Fingerprint {

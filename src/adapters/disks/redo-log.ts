@@ -31,7 +31,7 @@ import type { DiskHistory } from '../../wire/disk-history.js';
 import { DiskIdentity } from './disk-identity.js';
 import { replayWrites } from './disk-journal.js';
 import type { PageWrite } from './disk-journal.js';
-import { fileId, takeFingerprint, withImage } from './fingerprint.js';
+import { fileId, isSameId, takeFingerprint, withImage } from './fingerprint.js';
 
 interface UpdateRecord {
   /** The identities of the node's directory and of the images, as in `disk-identity.json`. */
@@ -133,10 +133,12 @@ export function finishUpdate(directory: string, disks: readonly DiskPlace[], lev
   const record = readRecord(recordOf(directory), isUpdateRecord);
   if (record === null) return true;
   for (const disk of disks) if (record.staged?.includes(disk.name) === true) install(disk);
-  const isMoved = record.directory !== fileId(statSync(directory, { bigint: true }));
+  const isMoved = !isSameId(record.directory, fileId(statSync(directory, { bigint: true })));
   const kept = record.images.flatMap(({ name, id, log }, index) => {
     const disk = disks.find((one) => one.name === name && existsSync(one.path));
-    return disk !== undefined && (isMoved || takeFingerprint(disk).id === id) ? [{ disk, log, index }] : [];
+    return disk !== undefined && (isMoved || isSameId(takeFingerprint(disk).id, id))
+      ? [{ disk, log, index }]
+      : [];
   });
   if (kept.some(({ disk, log }) => log !== null && digestOfLog(disk) !== log)) return false;
   for (const { disk, log, index } of kept) {
