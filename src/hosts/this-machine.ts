@@ -30,7 +30,7 @@ export function ownAddressOf(
   system: Surroundings = thisSystem(),
 ): string | null {
   const setting = (name: string): string | undefined =>
-    new RegExp(`^${name} (.+)$`, 'm').exec(configuration)?.[1];
+    new RegExp(`^${name} (.+)$`, 'im').exec(configuration)?.[1];
   const parsed = parseDestination(destination);
   if (parsed === null || setting('(?:proxyjump|proxycommand)') !== undefined) return null;
   const name = setting('hostname') ?? parsed.login.replace(/^.*@/, '');
@@ -41,6 +41,11 @@ export function ownAddressOf(
   if (address === null || !isOwn(address)) return null;
   const port = Number(setting('port') ?? parsed.port ?? defaultSshPort);
   return port === defaultSshPort || system.sshdPorts().includes(port) ? address : null;
+}
+
+/** `configuration`: the output of `sshd -T`, whose keywords have capitals from OpenSSH 10.5 on. */
+export function sshdPortsIn(configuration: string): number[] {
+  return (configuration.match(/(?<=^port )\d+$/gim) ?? []).map(Number);
 }
 
 /** The standard output of a program that may wait for a name server. Empty if it fails. */
@@ -55,6 +60,6 @@ function thisSystem(): Surroundings {
     addresses: Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address)),
     // A link-local address is of no use without its interface.
     resolve: (name) => printedBy('getent', ['ahosts', '--', name]).match(/^(?!fe80:)[\da-f.:]+/gm) ?? [],
-    sshdPorts: () => (printedBy('sshd', ['-T']).match(/(?<=^port )\d+$/gm) ?? []).map(Number),
+    sshdPorts: () => sshdPortsIn(printedBy('sshd', ['-T'])),
   };
 }

@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { sourceAddressFor } from '../../src/adapters/host/route.js';
-import { ownAddressOf } from '../../src/hosts/this-machine.js';
+import { ownAddressOf, sshdPortsIn } from '../../src/hosts/this-machine.js';
 
 const names: Record<string, string[]> = {
   h1: ['127.0.1.1'],
@@ -33,6 +33,12 @@ void t.test('what may lead elsewhere is left to ssh', (t) => {
   t.equal(at('localhost:2201'), null, 'a forwarded port');
   t.equal(at('h1', 'hostname 10.88.0.2\n'), null, 'the configuration redirects the name');
   t.equal(at('h1', 'hostname h1\nproxyjump gateway\n'), null);
+  t.end();
+});
+
+void t.test("sshd's ports are found in either spelling", (t) => {
+  t.same(sshdPortsIn('port 22\nport 2222\ngatewayports no\n'), [22, 2222]);
+  t.same(sshdPortsIn('Port 2222\nGatewayPorts no\n'), [2222]);
   t.end();
 });
 
