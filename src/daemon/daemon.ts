@@ -98,11 +98,11 @@ const frozenForGood: EndReason = {
 
 /** null: the guest is left to the next daemon, as after any signal or error. */
 function whyGuestEnds({ engine, shapes, departure }: Parts, error: FalconError | null): EndReason | null {
-  const { keepsMemory, mark } = engine.vm.guest;
+  const { state, mark } = engine.vm.guest;
   if (error?.code === 'MEMBER_REMOVED' || error?.code === 'MEMBER_REPLACED')
     return { cause: 'order', order: 'remove' };
   if (shapes.endsGuest) return { cause: 'hardware-changed' };
-  if (keepsMemory) return frozenForGood;
+  if (state.phase === 'quarantined') return frozenForGood;
   // Its memory would shorten the next resync, but no daemon follows soon.
   return departure.isFinal && mark === null ? { cause: 'not-adoptable' } : null;
 }
@@ -203,7 +203,6 @@ async function endGuest(
   reason: EndReason | null,
 ): Promise<boolean> {
   const { state } = vm.guest;
-  if (state.phase === 'quarantined' && !state.dumped) await vm.guest.saveEvidence(guest, state.reason);
   if (state.phase === 'quarantined') vm.guest.end(reason?.cause === 'order' ? reason : frozenForGood);
   const drain = async (): Promise<void> => {
     const until = monotonicMs() + bounds.guestStopMs;

@@ -13,6 +13,7 @@ import { storeLayout } from '../api/directory/disk-layout.js';
 import { useTimeouts } from '../api/config/timeouts.js';
 import { hasGuest } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
+import { excludeMemoryFromCores } from '../lib/core-filter.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { requireNodeJs } from '../lib/node-version.js';
@@ -61,6 +62,7 @@ async function main(): Promise<number> {
   if (values.dir === undefined || values.node === undefined)
     throw new FalconError('USAGE', 'needs --dir and --node (see --help)');
   requireNodeJs();
+  excludeMemoryFromCores('self');
   const cluster = loadCluster(values.dir);
   useTimeouts(cluster.config);
   const node = nodeNamed(cluster.config, values.node);

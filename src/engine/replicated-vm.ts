@@ -56,11 +56,9 @@ export class ReplicatedVm {
     | 'runs'
     | 'isRepaired'
     | 'has'
-    | 'keepsMemory'
     | 'send'
     | 'end'
     | 'reserve'
-    | 'saveEvidence'
   >;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
   readonly roster: Pick<
@@ -275,7 +273,7 @@ export class ReplicatedVm {
   /**
    * Called when the replica stops. Without a `reason` to end it, a guest that is marked as having the VM's state
    * is kept for the next daemon to adopt. Any other is stopped and reported, so that no boot waits for it. A
-   * quarantined guest is left to the caller, which may dump it first.
+   * quarantined guest is left to the caller.
    */
   leave(reason: EndReason | null): void {
     const { keeper, queue, reporter } = this.parts;

@@ -148,9 +148,6 @@ export class GuestCore {
         return this.setCondition(now, event.condition, event.until);
       case 'quarantine':
         return this.onQuarantine(now, event);
-      case 'dumped':
-        if (state.phase === 'quarantined') this.current = { ...state, dumped: true };
-        return;
       case 'tick':
         return this.onTick(now, event.leads);
     }
@@ -171,9 +168,8 @@ export class GuestCore {
     }
     if (state.phase === 'adopted') this.stop(reason);
     else if (!this.mayEnd(reason)) return;
-    const evidence = state.phase === 'quarantined' && !state.dumped ? state.reason : null;
     this.trace('info', 'the guest boots');
-    this.out.push({ type: 'admit', admit: false }, { type: 'start', bootOp: op, evidence });
+    this.out.push({ type: 'admit', admit: false }, { type: 'start', bootOp: op });
     this.enter({ phase: 'booting', bootOp: op });
   }
 
@@ -375,7 +371,7 @@ export class GuestCore {
     this.setMark(null);
     this.trace('error', text);
     this.out.push({ type: 'freeze' });
-    this.enterInactive({ phase: 'quarantined', reason: text, since: now, fault, dumped: false });
+    this.enterInactive({ phase: 'quarantined', reason: text, since: now, fault });
   }
 
   private setCondition(now: Milliseconds, condition: GuestCondition, until: Milliseconds): void {

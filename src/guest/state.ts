@@ -49,7 +49,6 @@ export interface Quarantined {
    * waits for an operator.
    */
   readonly fault: 'guest' | 'host';
-  readonly dumped: boolean;
 }
 
 /**

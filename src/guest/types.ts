@@ -63,7 +63,6 @@ export type GuestEvent =
   /** Sets a status flag of the guest, such as `stale`, until `until`. A time in the past clears it. */
   | { readonly type: 'condition'; readonly condition: GuestCondition; readonly until: Milliseconds }
   | { readonly type: 'quarantine'; readonly reason: FreezeReason; readonly fault: Quarantined['fault'] }
-  | { readonly type: 'dumped' }
   /** Stops the guest, if the reason holds. A quarantined guest is kept unless it is dead, or on an order. */
   | { readonly type: 'end'; readonly reason: EndReason }
   /** The power button was pressed without the cluster's knowledge, or the cluster has recorded that since. */
@@ -71,11 +70,8 @@ export type GuestEvent =
   | { readonly type: 'tick'; readonly leads: boolean };
 
 export type GuestEffect =
-  /**
-   * Boots a guest. `evidence`, unless null, is why the previous guest was quarantined. That guest's memory
-   * must be dumped first.
-   */
-  | { readonly type: 'start'; readonly bootOp: Op; readonly evidence: string | null }
+  /** Boots a guest. */
+  | { readonly type: 'start'; readonly bootOp: Op }
   /** Resumes the guest adopted from the previous daemon. It executes the entries after `op`. */
   | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
   /**

@@ -541,8 +541,8 @@ export const defaultBounds = {
   /** A kind of resync that repeats is journaled at most so often. */
   eventsRepeatMs: 60_000,
   coresKept: 2,
-  /** A boot waits so long for the core of the guest before. */
-  coreAtBootMs: 30_000,
+  /** A daemon of release 0.4.0 takes so long to dump a frozen guest when it stops. */
+  coreAtStopMs: 30_000,
   /** A core is as large as the guest's memory. */
   adminDumpMs: 3_600_000,
 

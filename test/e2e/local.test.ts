@@ -20,6 +20,7 @@ t.test('up, status, transfer-leader, down', async (t) => {
   t.match(await cluster.up(), { status: 5, err: /^falcon: ALREADY_RUNNING: / });
   const first = await cluster.primary();
   t.match(readFileSync(`/proc/${first.pid}/cmdline`, 'utf8'), '--single-threaded-gc');
+  t.equal(readFileSync(`/proc/${first.pid}/coredump_filter`, 'utf8'), '00000000\n', 'no core has its memory');
   const { log } = nodePaths(cluster.directory, first.node);
   t.notMatch(readFileSync(log, 'utf8'), /started without/);
 

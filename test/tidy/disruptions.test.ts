@@ -31,7 +31,7 @@ const callers: Readonly<Record<string, readonly string[]>> = {
   'ports/guest#prepare': [queue],
   // A daemon that stops has left any guest that guest/core has not ended to its successor.
   'ports/guest#stop': [queue, 'daemon/daemon'],
-  'ports/guest#freeze': [queue, keeper],
+  'ports/guest#freeze': [queue],
   'ports/guest#powerButton': ['engine/vm/power'],
   'adapters/qemu/qemu#stop': [],
   'adapters/qemu/qemu#freeze': [],

@@ -4,6 +4,7 @@ import { chownSync, constants, mkdtempSync, openSync, renameSync, rmSync } from 
 import { createServer, Socket } from 'node:net';
 import { join } from 'node:path';
 
+import { excludeMemoryFromCores } from '../../lib/core-filter.js';
 import { errnoOf } from '../../lib/errors.js';
 import { waitFor } from './migration.js';
 import type { Libvirt } from './virsh.js';
@@ -32,6 +33,7 @@ export async function restoreFrom(
   uid: number,
   migrate: (socket: string, failed: AbortSignal) => Promise<void>,
 ): Promise<void> {
+  excludeMemoryFromCores('self');
   // A replica's unit has its own /tmp.
   const [theirs, ours] = [mkdtempSync('/dev/shm/falcon-out-'), mkdtempSync('/dev/shm/falcon-in-')];
   const [socket, fifo] = [join(theirs, 'socket'), join(ours, 'saved')];

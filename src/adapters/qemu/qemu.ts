@@ -10,6 +10,7 @@ import type { FileHandle } from 'node:fs/promises';
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
+import { excludeMemoryFromCores } from '../../lib/core-filter.js';
 import { Serial } from '../../lib/serial.js';
 import { sleep } from '../../lib/time.js';
 import type { AdoptionOutcome, GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
@@ -367,6 +368,12 @@ export class QemuGuest implements GuestRunner {
     this.devices.inherit(machine);
     this.reattachment = new Reattachment(machine, orphan, this.options);
     this.survival.orphan = { mark: machine.note.mark };
+    try {
+      // A daemon of release 0.4.0 has not passed the filter on.
+      excludeMemoryFromCores(orphan.qemu.pid);
+    } catch (error) {
+      this.options.warn(`a core dump of this QEMU would hold the guest's memory: ${messageOf(error)}`);
+    }
   }
 
   private async adopt(callbacks: GuestCallbacks): Promise<AdoptionOutcome> {

@@ -100,7 +100,7 @@ export const adminRequests = {
     description: 'Stop the daemon.',
     params: none,
     result: returns<{ readonly stopping: boolean; readonly keepsMemory?: boolean }>(
-      "`{stopping, keepsMemory}`; `keepsMemory`: a frozen guest's memory is dumped first",
+      "`{stopping, keepsMemory}`; `keepsMemory` is false, and only release 0.4.0 dumps a frozen guest's memory first",
     ),
   },
   'transfer-leader': {

@@ -180,7 +180,7 @@ async function stopDaemon(
       const said = await callDaemon(paths.adminSocket, 'shutdown', {}, { timeoutMs });
       if (isRecord(said) && said.keepsMemory === true) {
         say(`${node}: the memory of its frozen guest is kept as a core`);
-        waitMs += bounds.coreAtBootMs;
+        waitMs += bounds.coreAtStopMs;
       }
     } catch (error) {
       // A daemon that does not listen yet gets SIGTERM without a message.

@@ -47,7 +47,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     agent: (params) => askAgent({ vm: engine.vm, agent: () => qemu?.agent ?? null }, params),
     shutdown: () => {
       shutDown();
-      return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };
+      return { stopping: true, keepsMemory: false };
     },
     latencies: () => latenciesOf(plane.progress()),
     divergence: () => divergenceReport(sources()),

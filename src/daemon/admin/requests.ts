@@ -205,9 +205,7 @@ export async function dumpGuest(
 ): Promise<AdminResult<'dump'>> {
   demandFrozen(engine);
   if (guest === null) throw new FalconError('GUEST_WRONG_STATE', 'this replica runs no guest');
-  const path = await guest.dump(paged, bounds.adminDumpMs);
-  engine.vm.guest.send({ type: 'dumped' });
-  return { path };
+  return { path: await guest.dump(paged, bounds.adminDumpMs) };
 }
 
 /** Errors: GUEST_WRONG_STATE. */

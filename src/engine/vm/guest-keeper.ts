@@ -12,7 +12,7 @@ import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import type { GuestCallbacks, GuestMark, GuestRunner, ShownGuest } from '../../ports/guest.js';
+import type { GuestCallbacks, GuestMark, ShownGuest } from '../../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
@@ -88,11 +88,6 @@ export class GuestKeeper {
   /** Whether the guest is passive only for a repair. */
   get isRepaired(): boolean {
     return this.core.isRepaired;
-  }
-
-  /** Whether the guest is quarantined, and its memory has not been dumped. */
-  get keepsMemory(): boolean {
-    return this.state.phase === 'quarantined' && !this.state.dumped;
   }
 
   has(condition: GuestCondition): boolean {
@@ -209,22 +204,11 @@ export class GuestKeeper {
     };
   }
 
-  /** Dumps the memory of a quarantined guest that is about to be stopped. */
-  async saveEvidence(guest: GuestRunner, evidence: string): Promise<void> {
-    try {
-      await guest.freeze();
-      const path = await guest.dump(false, bounds.coreAtBootMs);
-      this.ports.log('warn', 'the memory of the previous guest was dumped', { path, evidence });
-    } catch (error) {
-      this.ports.log('warn', `the memory of the previous guest cannot be dumped: ${messageOf(error)}`);
-    }
-  }
-
   private carryOut(effect: GuestEffect): void {
     const { plane, queue } = this.ports;
     switch (effect.type) {
       case 'start':
-        return this.start(effect.bootOp, effect.evidence);
+        return this.start(effect.bootOp);
       case 'resume':
         plane.adoptGuest(effect.bootOp, effect.op);
         return queue.enqueue((guest) => queue.resumeAdopted(guest));
@@ -254,12 +238,11 @@ export class GuestKeeper {
     }
   }
 
-  private start(bootOp: Op, evidence: string | null): void {
+  private start(bootOp: Op): void {
     const { queue } = this.ports;
     const callbacks = this.callbacks(bootOp);
     const { process } = this;
     queue.enqueue(async (guest) => {
-      if (evidence !== null) await this.saveEvidence(guest, evidence);
       if (process !== this.process) return;
       try {
         await queue.start(guest, callbacks);

@@ -42,9 +42,9 @@ export async function stopReplicas(
 
 /** Stops a cluster that is on this machine alone. Returns the replicas that were running. Errors: STOP_REFUSED, STOP_FAILED. */
 export function stopHere(place: OpenCluster, { conditions }: StopPlan): Promise<readonly string[]> {
-  const { hostStopMs, hostScriptMs, coreAtBootMs } = boundsOf(place);
+  const { hostStopMs, hostScriptMs, coreAtStopMs } = boundsOf(place);
   const params = { cluster: place.config.cluster, conditions };
-  return localSession(place.directory).request('stop-all', params, hostStopMs + hostScriptMs + coreAtBootMs);
+  return localSession(place.directory).request('stop-all', params, hostStopMs + hostScriptMs + coreAtStopMs);
 }
 
 /**

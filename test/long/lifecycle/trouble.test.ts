@@ -3,7 +3,7 @@
  * service that hangs in one guest, a kernel that panics in one guest and in all.
  */
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -68,12 +68,11 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
       .split('\n')
       .filter((line) => line !== '')
       .map((line) => JSON.parse(line) as EventRecord);
-  /** What the log of a replica says of cores that it has written by itself. */
-  const keptMemory = (node: string): string =>
-    readFileSync(nodePaths(cluster.directory, node).log, 'utf8')
-      .split('\n')
-      .filter((line) => line.includes('the memory of the previous guest was dumped'))
-      .join('\n');
+  /** Those in the replicas' directories. */
+  const cores = (): string[] =>
+    cluster.place.config.nodes
+      .flatMap(({ name }) => readdirSync(nodePaths(cluster.directory, name).directory))
+      .filter((name) => name.startsWith('core-'));
   const whole = (): Promise<boolean> =>
     waitUntil(
       async () =>
@@ -156,6 +155,12 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
 
   await t.test('the kernel of one guest panics', async (t) => {
     const primary = await cluster.primary();
+    const before = cores();
+    t.equal(
+      readFileSync(`/proc/${primary.guest.pid}/coredump_filter`, 'utf8'),
+      '00000000\n',
+      "QEMU's own core",
+    );
     await panicGuest(cluster.place, primary.node);
     const panicked = await cluster.becomes(
       primary.node,
@@ -165,24 +170,23 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
     t.not((await cluster.primary(primary.view)).node, primary.node);
     await expectServed(t, client);
     t.match(await run('down', '--node', primary.node), { status: 0 });
-    t.match(keptMemory(primary.node), /core-.*panicked/, 'what nobody has looked at is not lost');
+    t.same(cores(), before, 'nobody has asked for its memory');
     t.match(await run('up', '--node', primary.node), { status: 0 });
     t.ok(await whole());
   });
   await expectNothingLost(t, client);
 
-  await t.test('the kernels of all guests panic: the VM boots anew, and one of them is kept', async (t) => {
+  await t.test('the kernels of all guests panic: the VM reboots, and no memory is written', async (t) => {
     const boots = async (): Promise<number> =>
       (await cluster.replicas()).reduce((sum, { guest }) => sum + guest.epoch, 0);
-    const [before, kept] = [await boots(), cluster.place.config.nodes.map(({ name }) => keptMemory(name))];
+    const [before, kept] = [await boots(), cores()];
     await Promise.all(cluster.place.config.nodes.map(({ name }) => panicGuest(cluster.place, name)));
     t.ok(
       await waitUntil(async () => (await boots()) > before, { timeoutMs: answerMs, everyMs: 200 }),
       'one is booted',
     );
     t.ok(await whole(), 'all have a guest again');
-    const cores = cluster.place.config.nodes.filter(({ name }, i) => keptMemory(name) !== kept[i]);
-    t.ok(cores.length > 0, `${cores.length} cores`);
+    t.same(cores(), kept);
     await (await cluster.client(23)).stop();
   });
   t.match(await cluster.down(), { status: 0 });
