@@ -20,6 +20,7 @@ import { machineIdentity } from '../api/archive/repository-state.js';
 import { diskPlaces } from '../api/directory/cluster.js';
 import type { Cluster } from '../api/directory/cluster.js';
 import { idOf, membershipOf } from '../api/config/membership.js';
+import { isOnOneMachine } from '../api/config/one-machine.js';
 import { placementOf } from '../api/config/placement-config.js';
 import { cardsOf } from '../api/config/vm-config.js';
 import { seatsOf } from '../consensus/membership.js';
@@ -308,7 +309,8 @@ export class Parts {
       announce: (event) =>
         reporting.run(() => {
           const awaitsGuest = event.type === 'boot' && existsSync(this.stored.paths.handover);
-          this.publish(clusterEvent(event, members.names, members.self.index, view(), awaitsGuest));
+          const now = { awaitsGuest, isOnOneMachine: isOnOneMachine(this.stored.config) };
+          this.publish(clusterEvent(event, members.names, members.self.index, view(), now));
         }),
       activity: (activity) =>
         reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),

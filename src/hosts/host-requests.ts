@@ -22,6 +22,7 @@ import { shapeSchema } from '../api/directory/vm-shape.js';
 import type { ShapeOrder } from '../api/directory/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
 import type { Bridge } from '../lib/bridge-port.js';
+import type { HostId } from '../lib/host-id.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Finding } from '../lib/finding.js';
@@ -59,6 +60,8 @@ export interface HostSurvey extends Build {
   readonly clusters: readonly string[];
   /** By which commands there find their VMs. Absent in earlier releases. */
   readonly vmNames?: readonly string[];
+  /** Release 0.4.0 omits it. */
+  readonly hostId?: HostId;
 }
 
 const none = z.object({});

@@ -26,6 +26,7 @@ import { whyNoPort } from '../lib/bridge-port.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
+import { thisHostId } from '../lib/host-id.js';
 import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
@@ -202,6 +203,7 @@ async function survey(): Promise<HostSurvey> {
     sharedMemoryMiB: Math.floor((shm.bsize * shm.blocks) / mebibyte),
     cpus: availableParallelism(),
     diskMiB: Math.floor((freeBytes(hostedClusters) + usedBytes(hostedClusters)) / mebibyte),
+    hostId: thisHostId(),
     address,
     ports: hosted.map(({ node }) => node.port),
     clusters: readdirSync(hostedClusters),

@@ -4,6 +4,7 @@ import { isIP } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
 
 import { bounds } from '../lib/bounds.js';
+import { isLoopback } from '../lib/loopback.js';
 import { parseDestination } from '../lib/ssh-destination.js';
 
 export const defaultSshPort = 22;
@@ -14,10 +15,6 @@ export interface Surroundings {
   readonly addresses: readonly string[];
   resolve(name: string): readonly string[];
   sshdPorts(): readonly number[];
-}
-
-export function isLoopback(address: string): boolean {
-  return address.startsWith('127.') || address === '::1';
 }
 
 /**

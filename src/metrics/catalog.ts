@@ -45,12 +45,12 @@ const protection: readonly Metric[] = [
   }),
   gauge(
     'falcon_failures_tolerated',
-    'Hosts that may fail now. Primary only.',
+    'Members that may fail now. Primary only.',
     ({ status }) => status.protection?.tolerated,
   ),
   gauge(
     'falcon_failures_designed',
-    'Hosts that may fail when all members are healthy. Primary only.',
+    'Members that may fail when all are healthy. Primary only.',
     ({ status }) => status.protection?.designed,
   ),
   gauge(

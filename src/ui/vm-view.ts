@@ -6,6 +6,7 @@ import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import { cardsOf } from '../api/config/vm-config.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { Examination, Health } from '../operations/observe/health.js';
+import { hostTolerance } from '../operations/observe/host-tolerance.js';
 import { shownPaths } from '../operations/observe/path-text.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { leaderOf } from '../operations/observe/survival.js';
@@ -40,11 +41,12 @@ export function vmView(
   const isOut = health.state === 'DOWN' || health.state === 'STOPPED';
   const leaderless = isOut ? outageWithoutPrimary(rows, orphans, health.state === 'STOPPED') : null;
   const source = led ?? newest;
+  const hosts = config && verdict && hostTolerance(config, rows, verdict);
   return {
     ...identity,
     health,
     primary: led && leaderOf(led),
-    failures: verdict && { tolerated: verdict.tolerated, designed: verdict.designed },
+    failures: hosts && { tolerated: hosts.tolerated, designed: hosts.designed },
     outage: led === null ? leaderless : outageUnder(leaderOf(led), verdictOf(led)),
     guest: config && guestView(config, source),
     usage: led?.usage ?? null,

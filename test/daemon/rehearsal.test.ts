@@ -50,6 +50,15 @@ void t.test('rehearsals', { skip: whyNoNamespaces() ?? false, timeout: 300_000 }
   });
 
   const directory = join(base, 'c');
+  await t.test("a witness on a server's host is refused, under another name and address", async (t) => {
+    hosts.alias('h2', 'quorum');
+    const members = [...where('10.78.0.1', '10.78.0.2'), '--witness', 'quorum=10.78.0.22'];
+    t.match(await falcon('init', directory, ...members, '--vm', 'none'), {
+      status: 2,
+      err: /h2 and quorum are on the same host/,
+    });
+    t.notOk(existsSync(directory));
+  });
   t.match(await falcon('init', directory, ...where('10.78.0.1'), '--vm', 'none'), { status: 0 });
   const before = loadConfig(directory);
   const reload = (notify: string, ...more: string[]) => {

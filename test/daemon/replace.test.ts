@@ -23,6 +23,7 @@ void t.test(
     const directory = join(base, 'c');
     t.match(await falcon('init', directory, ...hosts.options.slice(0, -2), '--vm', 'none'), { status: 0 });
     t.match(await falcon('up', directory), { status: 0 });
+    t.match((await falcon('health', directory)).out, /1 replica failure, but one machine holds all replicas/);
     const before = loadConfig(directory);
     const on = (host: string): string => join(hosts.clustersOf(host), before.cluster);
     for (const host of ['h1', 'h2']) {
@@ -36,6 +37,10 @@ void t.test(
     t.match(await replace('--address', '10.78.0.33', '--unchecked'), {
       status: 8,
       err: /CHANGE_REFUSED: .*h3 has no address 10.78.0.33/,
+    });
+    t.match(await replace('--host', 'h2=10.78.0.22'), {
+      status: 2,
+      err: /h2 and the new member at h2 are on the same host/,
     });
     t.match(await replace('--check'), { status: 0, out: /h3 can be replaced/ });
     for (const copy of [directory, on('h1'), on('h2')])

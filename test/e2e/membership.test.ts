@@ -36,7 +36,7 @@ void t.test('members come and go', async (t) => {
     t.match(await run('member add'), { status: 0, out: /h2 is a voting member\nUNPROTECTED: .*two members/ });
     t.match(await run('member add'), {
       status: 0,
-      out: /h3 is a voting member\nPROTECTED: .* 1 host failure/,
+      out: /h3 is a voting member\nPROTECTED: .* 1 replica failure/,
     });
     t.match(await run('member add', '--node', 'h3'), { status: 0 }, 'a repeated run adds nobody');
     t.same(names(), ['h1', 'h2', 'h3']);
@@ -54,7 +54,7 @@ void t.test('members come and go', async (t) => {
       });
       t.ok(existsSync(join(directory, `${node}.removed-1`, 'wal')));
       t.match(await cluster.up('--node', 'h4'), { status: 0 });
-      t.match(await run('status'), { out: /^PROTECTED: .* 1 host failure/ });
+      t.match(await run('status'), { out: /^PROTECTED: .* 1 replica failure/ });
     },
   );
 
@@ -94,7 +94,7 @@ void t.test('members come and go', async (t) => {
       writeConfig(directory, now);
 
       for (let added = 0; added < 2; added++) t.match(await run('member add'), { status: 0 });
-      t.match(await run('status'), { out: /^PROTECTED: .* 1 host failure/ });
+      t.match(await run('status'), { out: /^PROTECTED: .* 1 replica failure/ });
     },
   );
 

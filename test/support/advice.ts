@@ -53,6 +53,8 @@ export class Operator {
     const hasAll = async (): Promise<boolean> => {
       printed = (await read())
         .replaceAll(this.directory, '/srv/db')
+        // The page shows real hosts.
+        .replace('replica failure, but one machine holds all replicas', 'host failure')
         .replace(/\/var\/lib\/falcon\/[\w-]+/g, '/var/lib/falcon/CLUSTER');
       return quotes.every((quote) => general(printed).includes(general(quote)));
     };

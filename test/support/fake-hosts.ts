@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { signal } from '../../src/lib/processes.js';
@@ -36,6 +36,7 @@ export class FakeHosts {
     this.script(
       'ssh',
       `for word; do host=$command; command=$word; done
+[ ! -L "${this.folder}/$host" ] || host=$(readlink "${this.folder}/$host")
 [ ! -e "${this.folder}/$host/away" ] || { echo "No route to host" >&2; exit 255; }
 echo "Welcome to $host"
 ${restricted ? 'export SSH_ORIGINAL_COMMAND="$command"; command="falcon-host restricted"' : ''}
@@ -58,6 +59,11 @@ PATH="${this.folder}:$PATH" exec ip netns exec "${this.id}-$host" sh -ec \\
   /** Runs `ip` on that host. */
   ip(name: string, line: string): string {
     return ip(`-n ${this.id}-${name} ${line}`);
+  }
+
+  /** Gives the host a second name for ssh. */
+  alias(name: string, other: string): void {
+    symlinkSync(name, join(this.folder, other));
   }
 
   /** Whether ssh reaches it. */

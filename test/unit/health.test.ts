@@ -8,6 +8,7 @@ import type { UnreadyCode } from '../../src/health/faults.js';
 import type { Host } from '../../src/hosts/host.js';
 import { falconCommand } from '../../src/lib/shell.js';
 import { checkHealth, healthLine, healthOf } from '../../src/operations/observe/health.js';
+import { hostTolerance } from '../../src/operations/observe/host-tolerance.js';
 import { rowsOf, threeHosts } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';
 
@@ -215,5 +216,32 @@ t.test('a setting that switches a guarantee off is named', (t) => {
 t.test('a VM that no client reaches is down', (t) => {
   t.match(line({ tolerated: 0, outage: 'blocked' }), /^DOWN: the VM runs, but its output has waited/);
   t.match(line({ tolerated: 0, outage: 'disconnected' }), /^DOWN: .* cut off from the LAN/);
+  t.end();
+});
+
+void t.test('the verdict counts machines, not names', (t) => {
+  /** For each member its boot id and network namespace, as `a1`. */
+  const on = (...hosts: string[]): string => {
+    const rows = rowsOf({}).map((row, i) => ({
+      ...row,
+      hostId: { boot: hosts[i]![0]!, network: Number(hosts[i]![1]) },
+    }));
+    return healthLine(healthOf(onHosts, rows));
+  };
+  const trial = 'PROTECTED: the VM tolerates 1 replica failure, but one machine holds all replicas';
+  const shared = /^UNPROTECTED: the VM tolerates no host failure; h2 and h3 are on the same host\. Move one/;
+  t.equal(on('a1', 'b1', 'c1'), 'PROTECTED: the VM tolerates 1 host failure');
+  t.equal(on('a1', 'a2', 'a3'), trial);
+  for (const hosts of ['a1 b1 b1', 'a1 b1 b2', 'a1 a2 a2']) t.match(on(...hosts.split(' ')), shared, hosts);
+  const local = threeHosts.nodes.map((node) => ({ ...node, netns: node.name }));
+  t.equal(healthLine(healthOf({ ...place, config: { ...threeHosts, nodes: local } }, rowsOf({}))), trial);
+
+  const ofFive = (boots: string): number => {
+    const rows = boots
+      .split('')
+      .map((boot, i) => ({ ...rowsOf({})[0]!, node: `h${i}`, hostId: { boot, network: 1 } }));
+    return hostTolerance(onHosts.config, rows, { tolerated: 2, designed: 2 }).tolerated;
+  };
+  t.same(['abcde', 'aabcd', 'aabbc', 'abccc'].map(ofFive), [2, 1, 1, 0]);
   t.end();
 });

@@ -78,7 +78,7 @@ t.test('what the monitor does not know is UNKNOWN', async (t) => {
   };
   t.same(facts(), ['UNKNOWN', null, null], 'before the first poll');
   await monitor.poll();
-  t.same(facts(), ['PROTECTED', 'h1', 1, 'in-sync']);
+  t.same(facts(), ['PROTECTED', 'h1', 0, 'in-sync'], 'one machine tolerates no host failure');
   now += bounds.uiStaleMs + 1;
   t.same(facts(), ['UNKNOWN', null, null, null], 'after too long without a poll');
   await monitor.poll();

@@ -7,6 +7,7 @@ import type { Vcpu } from '../../lib/cpu.js';
 import type { DiskContent } from '../../lib/disks.js';
 import type { Formats } from '../../lib/formats.js';
 import type { GuestUsage } from '../../lib/guest-usage.js';
+import type { HostId } from '../../lib/host-id.js';
 import type { ReleaseMode } from '../../lib/release-mode.js';
 import type { OutputApplication } from '../../wire/output-check.js';
 import type { BackupsStatus } from '../config/backups.js';
@@ -371,6 +372,8 @@ export interface ReplicaStatus {
   readonly node: string;
   readonly index: number;
   readonly pid: number;
+  /** Release 0.4.0 omits it. */
+  readonly hostId?: HostId;
   readonly uptimeMs: number;
   /** A bridge port that STP keeps from passing the VM's frames, and its state. Absent: there is none. */
   readonly blockedPort?: string;

@@ -27,6 +27,7 @@ export const health: Command = {
     '  2  UNPROTECTED  it serves, and tolerates no host failure\n' +
     '  2  DOWN         it should serve, and does not\n' +
     '  3  UNKNOWN      the primary cannot be asked, or the check itself failed\n\n' +
+    'A cluster on one machine is judged by the replicas that may fail, and tolerates no host failure.\n' +
     'A scheduled backup that has failed, is overdue or has a warning makes the exit code at least 1.\n' +
     'So does a scrub of the disks that is overdue, or has found damage on every server.',
   options: { json: { type: 'boolean', help: 'print state, reason, action and remedy as a JSON object' } },

@@ -10,19 +10,24 @@ const halts: Readonly<Record<HaltCause, string>> = {
   cut: 'its power was cut',
 };
 
-/** `awaitsGuest`: this replica's QEMU starts empty, and receives a running guest from libvirt. */
+export interface Circumstances {
+  /** This replica's QEMU starts empty, and receives a running guest from libvirt. */
+  readonly awaitsGuest: boolean;
+  readonly isOnOneMachine: boolean;
+}
+
 export function clusterEvent(
   event: Announcement,
   names: readonly string[],
   self: NodeId,
   view: number,
-  awaitsGuest: boolean,
+  { awaitsGuest, isOnOneMachine }: Circumstances,
 ): EventRecord {
   const node = names[self] ?? '';
   const migrates = event.type === 'boot' && awaitsGuest;
   const [detail, reason] = migrates
     ? [`the running VM migrates to ${node}`, 'it is handed over by libvirt']
-    : wording(event, names, node);
+    : wording(event, names, node, isOnOneMachine ? 'replica' : 'host');
   const alarming = event.type === 'unprotected' || event.type === 'degraded';
   return {
     at: new Date().toISOString(),
@@ -42,6 +47,7 @@ function wording(
   event: Announcement,
   names: readonly string[],
   node: string,
+  unit: 'replica' | 'host',
 ): [detail: string, reason: string] {
   switch (event.type) {
     case 'failover':
@@ -52,7 +58,7 @@ function wording(
       return ['the VM has halted', halts[event.cause]];
     default: {
       const count = event.verdict?.tolerated ?? 0;
-      const detail = `the VM tolerates ${count === 0 ? 'no' : count} host failure${count > 1 ? 's' : ''}`;
+      const detail = `the VM tolerates ${count === 0 ? 'no' : count} ${unit} failure${count > 1 ? 's' : ''}`;
       return [
         detail,
         event.verdict === null ? `${node} reaches no primary` : standings(event.verdict, names),

@@ -2,6 +2,7 @@
 import type { ScrubStatus } from '../../api/admin/scrub-status.js';
 import type { SessionDriver } from '../../engine/sessions/driver.js';
 import { bounds } from '../../lib/bounds.js';
+import { thisHostId } from '../../lib/host-id.js';
 import type { BootstrapMember, Refusal, Refusals } from '../../adapters/control/bootstrap.js';
 import type { NativeLink } from '../../adapters/addon/native.js';
 import { readRdmaRetries } from '../../adapters/host/rdma-retries.js';
@@ -112,6 +113,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     node: node.name,
     index: self,
     pid: process.pid,
+    hostId: thisHostId(),
     uptimeMs: Math.round(performance.now() - sources.startedAt),
     ...(engine.vm.blockedPort !== null && { blockedPort: engine.vm.blockedPort }),
     version,

@@ -3,7 +3,7 @@ import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { mebibyte } from '../../lib/disks.js';
 import { asFindings, type Finding, type Judged } from '../../lib/finding.js';
 import { formatBytes } from '../../lib/units.js';
-import { isLoopback } from '../this-machine.js';
+import { isLoopback } from '../../lib/loopback.js';
 import type { Needs } from './needs.js';
 import type { Start } from './start-steps.js';
 

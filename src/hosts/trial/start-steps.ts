@@ -23,7 +23,7 @@ import { mediaOf, type NewDevices } from '../../lib/hardware.js';
 import { orNull } from '../../lib/optional-file.js';
 import { addressesOf } from '../../paths/pairs.js';
 import { runPortProbeStep } from '../port-probe.js';
-import { isLoopback } from '../this-machine.js';
+import { isLoopback } from '../../lib/loopback.js';
 
 export interface Start {
   readonly directory: string;

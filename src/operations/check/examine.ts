@@ -7,7 +7,7 @@ import { installedQemu } from '../../adapters/qemu/qemu-version.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import type { ExaminedHost } from '../../hosts/host.js';
 import { isHere } from '../../hosts/launch.js';
-import { isLoopback } from '../../hosts/this-machine.js';
+import { isLoopback } from '../../lib/loopback.js';
 import type { Needs } from '../../hosts/trial/needs.js';
 import type { Vcpu } from '../../lib/cpu.js';
 import { asFalconError } from '../../lib/errors.js';

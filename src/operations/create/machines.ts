@@ -6,10 +6,12 @@ import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
 import { routeFrom, surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
-import { isLoopback } from '../../hosts/this-machine.js';
+import { isLoopback } from '../../lib/loopback.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
+import { sharedHosts, sharedHostsText } from '../../lib/host-id.js';
+import type { Placed } from '../../lib/host-id.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
 import { addressesOf } from '../../paths/pairs.js';
 import type { Output } from '../output.js';
@@ -63,6 +65,7 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
   if (given.length === 0 && witnesses.length > 0) throw new FalconError('USAGE', '--witness needs --host');
   requireMajority(given.length + witnesses.length);
   const reached = await Promise.all([...given, ...witnesses].map(survey));
+  refuseShared(sharedHosts(reached.map(placeOf)));
   const surveyed = await Promise.all(
     reached.map((one) => withLanAddress(one, peersOf(one, reached), output)),
   );
@@ -91,6 +94,17 @@ function requireMajority(hosts: number): void {
   if (hosts === 0 || !clusterSizes.some((size) => size === hosts + 1)) return;
   const why = `${hosts} hosts have no majority when half of them fail: add one with --witness or --host`;
   throw new FalconError('CONFIG_INVALID', why, { path: 'nodes' });
+}
+
+function placeOf({ ssh, survey: { hostId } }: Surveyed): Placed {
+  return { name: ssh, hostId };
+}
+
+/** Errors: USAGE. */
+function refuseShared(groups: readonly (readonly string[])[]): void {
+  if (groups.length === 0) return;
+  const why = 'whose failure would take several members: give each a host of its own';
+  throw new FalconError('USAGE', `${sharedHostsText(groups)}, ${why}`);
 }
 
 /** The known addresses of the other hosts. Those that ssh has reached come first. */
@@ -127,12 +141,14 @@ function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: r
 
 /**
  * The machine `host` in the place of a node's, and the node's port there: the one that it has, unless that is taken. The port is
- * reserved. Errors: those of findMachines and reservePort, CLUSTER_EXISTS if it has a part of the cluster already.
+ * reserved. `others`: where the other members run.
+ * Errors: those of findMachines and reservePort, CLUSTER_EXISTS if it has a part of the cluster already.
  */
 export async function findReplacement(
   config: ClusterConfig,
   { port, ssh: sshBefore, address: addressBefore }: NodeConfig,
   host: string,
+  others: readonly Placed[],
 ): Promise<Pick<Machine, 'ssh' | 'address' | 'fallbacks'> & { readonly port: number }> {
   const { cluster, nodes } = config;
   const peers = nodes.flatMap((node) => (node.ssh === sshBefore ? [] : addressesOf(node).toReversed()));
@@ -140,6 +156,10 @@ export async function findReplacement(
   // A cluster without fallbacks keeps to its one network.
   const hasFallbacks = nodes.some(({ fallbacks = [] }) => fallbacks.length > 0);
   const { ssh, survey: there } = found;
+  // Members that share a host already must be able to move apart.
+  const name = `the new member at ${ssh}`;
+  const groups = sharedHosts([...others, { name, hostId: there.hostId }]);
+  refuseShared(groups.filter((names) => names.includes(name)));
   if (there.clusters.includes(cluster))
     throw new FalconError(
       'CLUSTER_EXISTS',

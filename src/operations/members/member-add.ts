@@ -21,13 +21,14 @@ import { repositoryRoot } from '../../lib/root.js';
 import { rehearseMember } from '../check/rehearsal.js';
 import { requirePassed, type Rehearsing } from '../check/verdict.js';
 import { findReplacement, nodeNames } from '../create/machines.js';
+import { placesOf } from '../observe/host-tolerance.js';
 import { putAside } from '../lifecycle/retire.js';
 import { changeMembers, noteMembership, runningPrimary, sayProtection } from './membership.js';
 import { updateOwnConfig } from '../config-update.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
 import { requireCurrentSecret } from '../lifecycle/secret.js';
 import type { Output } from '../output.js';
-import { fetchElected } from '../replicas.js';
+import { fetchAll, fetchElected } from '../replicas.js';
 import { waitForReplica } from '../lifecycle/waiting.js';
 
 export interface AddParams extends Rehearsing {
@@ -129,7 +130,7 @@ async function newNode(
   const where =
     host === null
       ? localPlace(known, model, name)
-      : await findReplacement(known, { ...model, ...common }, host);
+      : await findReplacement(known, { ...model, ...common }, host, placesOf(await fetchAll(place)));
   const made = parse(nodeSchema, { ...common, ...where }, 'node');
   if (findDaemon(place.directory, name) !== null)
     throw new FalconError('ALREADY_RUNNING', `a former ${name} still runs: falcon member remove stops it`);

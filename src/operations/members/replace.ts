@@ -20,6 +20,7 @@ import { rehearseMember } from '../check/rehearsal.js';
 import { requirePassed, type Rehearsing } from '../check/verdict.js';
 import { stopReplica } from '../lifecycle/leaving.js';
 import { findReplacement } from '../create/machines.js';
+import { placesOf } from '../observe/host-tolerance.js';
 import { updateOwnConfig } from '../config-update.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
 import { requireCurrentSecret } from '../lifecycle/secret.js';
@@ -59,7 +60,8 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const known = await learnConfig(place, primary.node, output);
   const before = nodeNamed(known, name);
   const host = params.host ?? before.ssh;
-  const machine = host === null ? null : await findReplacement(known, before, host);
+  const others = placesOf(rows.filter(({ node }) => node !== name));
+  const machine = host === null ? null : await findReplacement(known, before, host, others);
   const address = params.address ?? machine?.address ?? before.address;
   if (before.netns !== null && address !== before.address)
     throw new FalconError(

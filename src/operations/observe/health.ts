@@ -14,6 +14,7 @@ import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
+import { sharedHostsText } from '../../lib/host-id.js';
 import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
@@ -21,6 +22,8 @@ import { absenceAdvice, exitErrorOf, ignoranceAdvice } from './absence-advice.js
 import { checkNetwork, run, watch } from './advice.js';
 import type { Advice, Sighting } from './advice.js';
 import { lanAdvice, scrubAdvice, slowdownAdvice, verdictAdvice } from './fault-advice.js';
+import { hostTolerance } from './host-tolerance.js';
+import type { HostTolerance } from './host-tolerance.js';
 import { blockedGuestTexts, pausedGuestText } from './paused-guests.js';
 import { deadPathTexts } from './path-text.js';
 import { scheduleProblem, verificationText } from './schedule-text.js';
@@ -63,6 +66,7 @@ const notReadyTexts = {
 } as const;
 
 const pathAction = 'Check the cable, NICs and switch of that path';
+const sharedAction = 'Move one of them to a host of its own, with falcon member replace --stop --host';
 const electionsAction = 'Relieve or repair the hosts whose heartbeats stop';
 
 /** Like `UNPROTECTED: the VM serves on h1; h3 is unreachable. Run: falcon up /srv/db --node h3`. */
@@ -162,7 +166,11 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     return replacedHealth(place, healthStateOf(verdict), { replacedBy, repository }, isRunning(verdict));
   }
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
-  const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
+  const hosts = hostTolerance(place.config, rows, verdict);
+  // A trial is judged by its replicas, which its text states.
+  const counted = hosts.isTrial ? verdict : { ...verdict, tolerated: hosts.tolerated };
+  const reason =
+    verdict.outage === null ? protectionText(what, verdict, hosts) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
   const backups = scheduleProblem(place.directory, rows, primary.schedule);
   const scrub = scrubText(primary.disks?.scrub);
@@ -174,6 +182,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const hasAbsent = verdict.members.some(({ standing }) => standing === 'unreachable');
   const advice =
     verdictAdvice(sighting, primary) ??
+    (hosts.shared.length === 0 ? null : { action: sharedAction }) ??
     (backups && { command: backups.remedy }) ??
     (scrubProblem === null ? null : scrubAdvice(sighting, primary)) ??
     (unheard.length === 0 ? null : lanAdvice(listed(unheard))) ??
@@ -188,10 +197,11 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
     output: { ...place.config.output, release: primary.release.mode },
   });
   return {
-    state: healthStateOf(verdict),
+    state: healthStateOf(counted),
     reason: [
       verdict.serving && hasAbsent ? `${what} serves on ${leaderOf(primary)}` : null,
       reason,
+      hosts.shared.length > 0 ? sharedHostsText(hosts.shared) : null,
       ...(verdict.outage === null ? [] : diskTexts(verdict)),
       ...blockedGuestTexts(place.directory, rows, verdict),
       verdict.notReady && notReadyTexts[verdict.notReady],
@@ -253,15 +263,18 @@ function withoutPrimary(sighting: Sighting, status: ReplicaStatus): Health {
   return { state: 'DOWN', reason, ...advised(absenceAdvice(sighting, nodes, false) ?? watch(sighting)) };
 }
 
-function protectionText(what: string, verdict: Verdict<string>): string {
+function protectionText(what: string, verdict: Verdict<string>, hosts: HostTolerance): string {
   const { tolerated, designed, members } = verdict;
   if (verdict.disksDiffer !== undefined) return `${diskTexts(verdict).join()}${because(members)}`;
   if (members.length === 2) return `${what} has two members, and needs both${because(members)}`;
   if (designed === 0) return `${what} runs on one host only`;
   if (tolerated === 0 && verdict.membershipChanging) return `the membership is changing${because(members)}`;
   if (tolerated === 0) return faultsText(members) || 'no backup is eligible for failover';
-  const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;
-  return `${tolerates}${tolerated < designed ? ` instead of ${designed}` : ''}${because(concerns(verdict))}`;
+  const [count, unit] = hosts.isTrial ? [tolerated, 'replica'] : [hosts.tolerated, 'host'];
+  const tolerates = `${what} tolerates ${count === 0 ? 'no' : count} ${unit} failure${count > 1 ? 's' : ''}`;
+  const fewer = count > 0 && count < designed ? ` instead of ${designed}` : '';
+  const trial = hosts.isTrial ? ', but one machine holds all replicas' : '';
+  return `${tolerates}${fewer}${trial}${because(concerns(verdict))}`;
 }
 
 function diskTexts({ disksDiffer }: Verdict<string>): string[] {

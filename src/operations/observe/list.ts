@@ -8,6 +8,7 @@ import { asFalconError } from '../../lib/errors.js';
 import { knownVms } from '../known-vms.js';
 import type { KnownVm } from '../known-vms.js';
 import { answered, fetchAll, verdictBearer } from '../replicas.js';
+import { hostTolerance } from './host-tolerance.js';
 import { readStandby } from './standby.js';
 
 /** `down`: no replica runs. `unknown`: those that would know could not be asked. `invalid`: see `error`. */
@@ -44,7 +45,7 @@ export async function inspectVm(vm: KnownVm): Promise<ListedVm> {
     return {
       ...vm,
       state: isStandby ? 'standby' : verdict === null ? stateWithoutPrimary(rows) : stateUnder(verdict),
-      tolerated: verdict?.serving === true ? verdict.tolerated : null,
+      tolerated: verdict?.serving === true ? hostTolerance(place.config, rows, verdict).tolerated : null,
       replicas: { answering: answered(rows).length, configured: rows.length },
       address: place.config.vm.kind === 'qemu' ? place.config.vm.address : null,
       error: null,

@@ -58,7 +58,7 @@ export function survivalAnswer({ failures, outage, standby }: VmView): Answer {
   if (tolerated === 0) {
     const more =
       designed === 0
-        ? 'It has no replica on another host.'
+        ? 'It is on too few hosts to survive the failure of one.'
         : 'The next failure can stop it, and lose its memory.';
     return { question, short: '0 host failures', more };
   }

@@ -95,7 +95,9 @@ const symptoms: Record<string, Symptom> = {
     await t.resolves(watch.out.expect(/syncing, \d+ % of/), 'the command shows the progress');
     repair();
     await t.resolves(
-      watch.out.expect(/^PROTECTED: the VM tolerates 1 host failure(?!; h\d is)/m),
+      watch.out.expect(
+        /^PROTECTED: the VM tolerates 1 replica failure, but one machine holds all replicas(?!; h\d is)/m,
+      ),
       'and the end',
     );
   },

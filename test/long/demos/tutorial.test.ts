@@ -17,13 +17,16 @@ const expected: readonly (readonly [command: string, output: RegExp])[] = [
   ['falcon up demo', /h\d is primary/],
   [
     'falcon health demo',
-    /^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?$[\s\S]*^h\d +primary /m,
+    /^PROTECTED: the VM tolerates 1 replica failure, but one machine holds all replicas(; CPU shortage .*)?$[\s\S]*^h\d +primary /m,
   ],
   ['redis SET', /^OK$/],
   ['kill -9', /^$/],
   ['redis GET', /^hello$/],
   ['falcon status demo', /^UNPROTECTED/],
-  ['falcon up demo --node', /^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?$/m],
+  [
+    'falcon up demo --node',
+    /^PROTECTED: the VM tolerates 1 replica failure, but one machine holds all replicas(; CPU shortage .*)?$/m,
+  ],
   ['falcon events demo', /^(?=.*\bboot\b)(?=.*\belection\b)(?=.*\bfailover\b)(?=.*\bresync\b)/s],
   ['falcon down demo', /the guest has shut down/],
 ];

@@ -55,7 +55,7 @@ t.test(
           .waitFor({ state: 'attached' });
     };
 
-    t.match(await stateShown(page, 'PROTECTED'), 'tolerates 1 host failure');
+    t.match(await stateShown(page, 'PROTECTED'), 'tolerates 1 replica failure');
     const old = await cluster.primary();
     await hostShows(old.node, 'primary');
     await hasCurve(old.node);
