@@ -15,6 +15,7 @@ import { transferOptions } from '../src/transfer/defaults.js';
 import { unguarded } from '../src/engine/vm/guard.js';
 import { unprobed } from '../src/engine/vm/readiness.js';
 import { ReplicaEngine } from '../src/engine/replica.js';
+import { formats } from '../src/lib/formats.js';
 import { bounds } from '../src/lib/bounds.js';
 import { Random } from '../src/lib/random.js';
 import { sleep } from '../src/lib/time.js';
@@ -128,6 +129,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
   };
   const engine = new ReplicaEngine(
     {
+      protocols: formats.protocol,
       safety: {
         count: 0,
         inForce: { ...times, heartbeatMs: 20, durability: 'disk' },
@@ -179,7 +181,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       store: { write: () => Promise.resolve() },
       keepSafety: () => Promise.resolve(),
       markLogFsynced: () => Promise.resolve(),
-      protocolOf: () => 0,
+      protocolOf: () => null,
       decided: () => undefined,
       announce: () => undefined,
       keepRecord: () => Promise.resolve(),

@@ -117,7 +117,6 @@ Command TransferOpen(const Fields& f) {
   o.lane = f.Number("lane");
   o.must_stage = f.Flag("mustStage");
   o.set_format = f.Flag("pageRuns") ? SetFormat::kRuns : SetFormat::kBitmap;
-  o.batches = f.Flag("batches");
   o.urgent = f.Flag("urgent");
   if (f.Flag("limitsDisks")) o.disk_changes = f.Bytes("diskChanges");
   o.journal_path = f.Text("journal");
@@ -159,7 +158,6 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"setMembers", [](In f) {
        return Call(&Plane::SetMembers, f.Number("members"), f.Number<uint32_t>("voters")); }},
     {"releaseOutput", ReleaseOutput},
-    {"allowWideWindows", [](In f) { return Call(&Plane::AllowWideWindows, f.Flag("allowed")); }},
     {"requireLoggedInput", [](In f) { return Call(&Plane::RequireLoggedInput, f.Flag("required")); }},
     {"admitInput", [](In f) { return Call(&Plane::AdmitInput, f.Flag("admit")); }},
     {"isolate", [](In f) { return Call(&Plane::Isolate, f.Flag("isolated")); }},

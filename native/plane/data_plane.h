@@ -73,7 +73,6 @@ class DataPlane final {
   void ReleaseOutput(View view, OutputRule rule);
   void AdmitInput(bool admit) { port_.AdmitInput(admit); }
   void Isolate(bool isolated) { port_.Isolate(isolated); }
-  void AllowWideWindows(bool allowed) { port_.AllowWideWindows(allowed); }
   void RequireLoggedInput(bool required) { port_.RequireLoggedInput(required); }
   bool SendMail(PeerId peer, std::span<const std::byte> message) {
     return replication_.SendMail(peer, message);

@@ -6,7 +6,6 @@ import type { PeerFacts, TransferReason } from './types.js';
 interface SessionFacts {
   readonly resyncs: readonly Readonly<{
     peer: NodeId;
-    lane: number;
     reason: TransferReason;
     full: boolean;
     phase: string;
@@ -20,9 +19,7 @@ interface SessionFacts {
 export function availabilityOf(backup: PeerFacts, facts: SessionFacts): Availability {
   const own = facts.resyncs.find(({ peer }) => peer === backup.node);
   if (!backup.reachable || (!backup.running && own === undefined) || facts.failing) return 'failed';
-  // A member of protocol 10 can use only session slot (lane) 0, so it also waits for any other resync there.
-  const ahead = own ?? facts.resyncs.find(({ lane }) => !backup.anyLane && lane === 0);
-  const isLong = (ahead?.full === true && facts.hasDisks) || ahead?.reason === 'fill';
-  if (isLong && ahead.phase !== 'confirming') return 'resyncing';
+  const isLong = (own?.full === true && facts.hasDisks) || own?.reason === 'fill';
+  if (isLong && own.phase !== 'confirming') return 'resyncing';
   return backup.reserved || backup.hasFault === true || facts.verifying ? 'reserved' : 'available';
 }

@@ -51,11 +51,8 @@ export const defaultBackupPolicy: BackupPolicyOptions = {
   trialFramesPerMs: 0.03,
 };
 
-export type BackupObstacle =
-  /** The QEMU in use does not support the checkpoint stream. */
-  | 'unsupported'
-  /** A member runs a release without passive backups. */
-  | 'older-member';
+/** The guest does not support the checkpoint stream. */
+export type BackupObstacle = 'unsupported';
 
 /** `initial`: nothing has been measured yet. `inherited`: the previous primary had chosen this mode. */
 type CommonReason = 'configured' | 'cheaper' | 'initial' | 'inherited';

@@ -19,8 +19,7 @@ export interface QueueOptions {
 }
 
 /**
- * The data plane's session slots (`kLanes` in native/plane/transfer/transfer.h). Verifications, and peers of
- * an older protocol, use only lane 0.
+ * The data plane's session slots (`kLanes` in native/plane/transfer/transfer.h). Verifications use only lane 0.
  */
 export const lanes = [0, 1, 2] as const;
 
@@ -80,8 +79,8 @@ export function isBrief(reason: TransferReason): boolean {
   return reason === 'asked' || reason === 'turn';
 }
 
-export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): number[] {
-  return lanes.filter((lane) => (anyLane || lane === 0) && !running.some((one) => one.lane === lane));
+export function freeLanes(running: readonly Slot[]): number[] {
+  return lanes.filter((lane) => !running.some((one) => one.lane === lane));
 }
 
 /**
@@ -261,7 +260,7 @@ export class SessionQueue {
       const target = this.of(peer.node);
       const reason = target.request ?? 'fill';
       if (!mayRunBeside(reason, running)) continue;
-      const free = freeLanes(peer, running);
+      const free = freeLanes(running);
       const lane = reason === 'asked' ? free[0] : free.at(-1);
       if (lane === undefined) continue;
       target.begunAt = now;

@@ -74,8 +74,6 @@ export interface PeerFacts {
   readonly queued?: false | 'unless-urgent' | 'unawaited';
   /** The data plane may repair the peer's guest by itself, if that has the checkpoint at this op. */
   readonly repairableSince?: Op;
-  /** The peer's protocol version supports concurrent sessions, so it can use any session slot (lane). */
-  readonly anyLane: boolean;
 }
 
 export type CommittedSet = InSyncEntry & { readonly view: View };

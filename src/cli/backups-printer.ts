@@ -32,8 +32,6 @@ function reasonOf({ mode, reason, setting }: BackupsStatus): string {
       return 'measuring whether that costs less';
     case 'inherited':
       return 'they were under the previous primary';
-    case 'older-member':
-      return 'a member runs an older release';
     case 'unsupported':
       return 'no QEMU that supports the checkpoint stream is running';
   }

@@ -15,7 +15,7 @@ import { outlook } from '../fleet/outlook.js';
 import { isUsable, placeVm } from '../fleet/placement.js';
 import { demandText, fits, freeMiB, roomsOf } from '../fleet/room.js';
 import type { FleetState } from '../fleet/state.js';
-import type { HostRecord, HostSpec, Order } from '../fleet/types.js';
+import type { HostRecord, HostSpec } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { retrying } from '../manager/bmc-retry.js';
@@ -27,15 +27,12 @@ import { checkedHost, orderOf } from '../manager/order.js';
 import { simulatedHosts, simulatedVms } from '../manager/simulator.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
-import { verdictProtocol } from '../wire/engine-mail.js';
 import { decodeEntry } from '../wire/entry.js';
 import { Journal } from './observe/journal.js';
 
 export interface FleetPorts {
   readonly replica: NativeReplica;
   readonly logger: Logger;
-  /** The newest protocol version that all members know. */
-  readonly spoken: () => number;
 }
 
 export class FleetMember implements LogReader {
@@ -44,14 +41,12 @@ export class FleetMember implements LogReader {
   private readonly journal: Journal<FleetEvent>;
   private readonly kvm: KvmHosts;
   private readonly secret: Uint8Array;
-  private readonly spoken: () => number;
   private engine: ReplicaEngine | null = null;
   private plane: DataPlane | null = null;
   private now: () => number = () => 0;
   private timer: NodeJS.Timeout | null = null;
 
-  constructor(cluster: Cluster, node: NodeConfig, { replica, logger, spoken }: FleetPorts) {
-    this.spoken = spoken;
+  constructor(cluster: Cluster, node: NodeConfig, { replica, logger }: FleetPorts) {
     this.secret = cluster.secret;
     this.kvm = new KvmHosts(cluster.config.cluster);
     this.journal = new Journal(join(nodePaths(cluster.directory, node.name).directory, 'fleet-events'));
@@ -73,12 +68,6 @@ export class FleetMember implements LogReader {
       fleet: (params) => this.tell(params),
       'fleet-order': async ({ id, order }) => {
         const given = orderOf(order, cluster.secret);
-        const isNew = id === undefined || this.manager.log.fleet?.state.answerTo(id) === undefined;
-        if (isNew && hasNeeds(given) && !this.countsNeeds)
-          throw new FalconError(
-            'CHANGE_REFUSED',
-            'a member of the manager runs a release that counts only memory',
-          );
         const refusal = await this.manager.order(given, id);
         if (refusal !== null) throw new FalconError('CHANGE_REFUSED', refusal);
         return {};
@@ -111,11 +100,6 @@ export class FleetMember implements LogReader {
     return this.leads() === null ? null : (this.manager.log.fleet?.state ?? null);
   }
 
-  /** A member that ignored them would place replicas elsewhere than the others. */
-  private get countsNeeds(): boolean {
-    return this.spoken() >= verdictProtocol;
-  }
-
   onEntriesSkipped(): void {
     this.manager.log.passedOver();
   }
@@ -137,8 +121,7 @@ export class FleetMember implements LogReader {
     if (fleet === null || this.leads() === null)
       throw new FalconError('NOT_PRIMARY', 'this member does not manage the fleet now');
     if (power !== undefined) return await this.tryPower(checkedHost(power, this.secret));
-    if (wish === undefined)
-      return { ...statusOf(fleet.state, this.manager.time), countsNeeds: this.countsNeeds };
+    if (wish === undefined) return { ...statusOf(fleet.state, this.manager.time), countsNeeds: true };
     const { replicas, except } = wish;
     const hosts = placeVm(fleet.state, wish, replicas, except);
     if (hosts !== null) return hosts;
@@ -163,11 +146,6 @@ export class FleetMember implements LogReader {
     );
     return says === 'unknown' ? refuse('it does not report whether the host is on') : says;
   }
-}
-
-function hasNeeds(order: Order): boolean {
-  if (order.type === 'add-host') return order.host.capacity !== undefined;
-  return order.type === 'add-vm' && order.vm.needs !== undefined;
 }
 
 function entriesOf(replica: NativeReplica): LogEntry[] {

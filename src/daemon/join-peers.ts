@@ -44,7 +44,7 @@ export async function joinPeers({
     terms: () => termsOf(shapes.agreed(cluster.config), engine.safety.state),
     cpus,
     shapes,
-    versions: () => spokenFrom(engine.protocolNeeded),
+    versions: () => spokenFrom(engine.vm.record.protocol),
     descriptor: () => log.replica.descriptor(),
     remember: (member) => members.remember(member),
     lastMet: {

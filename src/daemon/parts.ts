@@ -36,7 +36,6 @@ import { renamed } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf, remoteError } from '../lib/errors.js';
 import type { FalconError } from '../lib/errors.js';
-import { formats } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
 import { SideJob } from '../lib/side-job.js';
 import { transferOptions } from '../transfer/defaults.js';
@@ -109,8 +108,6 @@ export class Parts {
   private readonly native = loadNative();
 
   readonly now = (): number => this.native.monotonicNs() / nsPerMs;
-  readonly speaks = (peer: NodeId): number => this.bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
-  private readonly spoken = (): number => this.bootstrap?.spoken ?? formats.protocol.oldest;
   readonly warn = (text: string): void => this.logger.warn(text);
   private readonly logNamed: EnginePorts['log'] = (level, text, fields) =>
     this.logger[level](this.names.inFields(fields ?? {}), this.names.in(text));
@@ -120,7 +117,7 @@ export class Parts {
 
   constructor(stored: Stored, inherited: Inherited, logger: Logger, end: Parts['end']) {
     const { node, paths, config, cluster, running, memory } = stored;
-    const { now, warn, spoken } = this;
+    const { now, warn } = this;
     this.stored = stored;
     this.logger = logger;
     this.end = end;
@@ -174,7 +171,7 @@ export class Parts {
       warn,
       recovered: () => names.forEach((_name, peer) => this.bootstrap?.reset(peer)),
     });
-    this.manager = config.fleet ? new FleetMember(cluster, node, { replica, logger, spoken }) : null;
+    this.manager = config.fleet ? new FleetMember(cluster, node, { replica, logger }) : null;
     this.engine = new ReplicaEngine(this.engineOptions(), this.enginePorts());
     this.departure = new DepartureDriver(this.engine, {
       ...{ clock: { now }, log: this.logNamed, hasPower: config.vm.kind === 'qemu' },
@@ -195,7 +192,6 @@ export class Parts {
     own: () => namedVerdict(this.sources()),
     usage: () => this.usage.current,
     primary: () => this.engine.primary,
-    speaks: this.speaks,
     send: (peer, bytes) => this.plane.sendMail(peer, bytes),
   });
 
@@ -212,7 +208,6 @@ export class Parts {
     cpu: this.cpus.guest,
     disks: this.disks,
     startedAt: this.startedAt,
-    spoken: this.spoken(),
     refused: this.bootstrap?.refused ?? noRefusals,
     refusals: this.bootstrap?.refusals ?? new Map(),
     members: this.members.all,
@@ -260,7 +255,7 @@ export class Parts {
   private enginePorts(): EnginePorts {
     const { node, running, recordFile } = this.stored;
     const { store, forced } = this.log;
-    const { members, names, plane, disks, volumes, logger, reporting, speaks, now, warn } = this;
+    const { members, names, plane, disks, volumes, logger, reporting, now, warn } = this;
     const view = (): number => this.engine.core.status.view;
     const media = new MediaFollower(this.stored.cluster.directory, running, this.stored.record.media, warn);
     const stp = new SpanningTree();
@@ -269,7 +264,7 @@ export class Parts {
       ...{
         plane,
         store,
-        protocolOf: speaks,
+        protocolOf: (peer: NodeId) => this.bootstrap?.versionOf(peer) ?? null,
         disks,
         volumes,
         guest: this.vm.guest,
@@ -349,13 +344,13 @@ export class Parts {
   }
 
   private makeScheduler(): ArchiveScheduler {
-    const { engine, recorder, spoken, warn } = this;
+    const { engine, recorder, warn } = this;
     const { cluster, node, paths } = this.stored;
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
     const notify = (event: EventRecord): void => this.notifier.notify(event);
     const { cluster: name, vm } = this.stored.config;
     const machine = node.vm && vm.kind === 'qemu' ? machineIdentity(vm) : null;
-    return new ArchiveScheduler({ cluster: name, machine, engine, recorder, notify, spoken, warn, ...own });
+    return new ArchiveScheduler({ cluster: name, machine, engine, recorder, notify, warn, ...own });
   }
 
   private makeSnapshotExchange(): SnapshotExchange {
@@ -370,9 +365,9 @@ export class Parts {
   }
 
   private makeScrub(): Scrub {
-    const { engine, plane, members, speaks, now, warn } = this;
+    const { engine, plane, members, now, warn } = this;
     return new Scrub({
-      ...{ self: members.self.index, engine, plane, speaks, now, warn, date: () => Date.now() },
+      ...{ self: members.self.index, engine, plane, now, warn, date: () => Date.now() },
       files: scrubFiles(this.stored.paths.directory, this.native.digestExtent),
       disks: () => this.vm.guest?.disks ?? [],
       nameOf: (node) => members.names[node] ?? String(node),
@@ -385,7 +380,7 @@ export class Parts {
   }
 
   private makePlacement(): Placement | null {
-    const { engine, plane, recorder, speaks, now, random } = this;
+    const { engine, plane, recorder, now, random } = this;
     const policy = placementOf(this.stored.config);
     const ports = {
       engine,
@@ -393,7 +388,6 @@ export class Parts {
       recorder,
       names: this.members.names,
       guest: this.vm.guest,
-      speaks,
       now,
       random,
     };

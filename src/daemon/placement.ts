@@ -11,7 +11,6 @@ import { inEngine } from '../lib/side-job.js';
 import type { SideJob } from '../lib/side-job.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
-import { verdictProtocol } from '../wire/engine-mail.js';
 import { decodeOffer, encodeOffer } from '../wire/placement-mail.js';
 import type { HostOffer } from '../wire/placement-mail.js';
 import { MemberNames } from './member-names.js';
@@ -24,7 +23,6 @@ export interface PlacementPorts {
   readonly names: readonly string[];
   readonly guest: GuestRunner | null;
   readonly random: Random;
-  speaks(peer: NodeId): number;
   now(): number;
 }
 
@@ -61,8 +59,7 @@ export class Placement {
     const pids = [process.pid, this.ports.guest?.pid ?? null].filter((pid) => pid !== null);
     const own = { priority: this.priority, loadPercent: (await this.load?.measure(pids)) ?? null };
     if (!job.isUp) return;
-    for (const peer of engine.peers.connected)
-      if (this.ports.speaks(peer) >= verdictProtocol) plane.sendMail(peer, encodeOffer(own));
+    for (const peer of engine.peers.connected) plane.sendMail(peer, encodeOffer(own));
     const move = this.policy.look(this.ports.now(), this.facts(own));
     if (move !== null) job.run(() => this.carryOut(move, own));
   }

@@ -17,8 +17,7 @@ import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
 import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
-import { decodeGuestReport, mailTags, readinessProtocol, saysTheSame } from '../wire/engine-mail.js';
-import { hasChanged, membershipProtocol } from '../wire/membership.js';
+import { decodeGuestReport, mailTags, saysTheSame } from '../wire/engine-mail.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { IdlePace } from './idle-pace.js';
@@ -90,7 +89,7 @@ export class ReplicaEngine {
     this.storedRecovering = given.hardState.recovering;
     this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
-    const { plane, clock, log, protocolOf, store, unforcedMark } = ports;
+    const { plane, clock, log, store, unforcedMark } = ports;
     const { peers } = this;
     const step = (event: Event): void => this.step(event);
     const stopped = (): boolean => this.stopped;
@@ -117,7 +116,6 @@ export class ReplicaEngine {
       plane,
       clock,
       log,
-      protocolOf,
       peers,
       step,
       grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
@@ -127,7 +125,6 @@ export class ReplicaEngine {
     this.safety = new SafetyChange(options, {
       ...storing,
       plane,
-      protocolOf,
       peers,
       view,
       latency: this.latency,
@@ -164,11 +161,6 @@ export class ReplicaEngine {
   peerState(peer: NodeId): 'up' | 'down' | 'lost' {
     if (!this.peers.reaches(peer)) return 'down';
     return this.core.status.apart.includes(peer) ? 'lost' : 'up';
-  }
-
-  /** The oldest protocol version that can continue this log; 0: any. */
-  get protocolNeeded(): number {
-    return Math.max(this.safety.state.version, hasChanged(this.membership.current) ? membershipProtocol : 0);
   }
 
   /** Whether the local guest is running, and its output reaches clients. */
@@ -287,10 +279,7 @@ export class ReplicaEngine {
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.loadDetector.watch(now, progress);
     else pace.loadDetector.reset();
-    // A member with an older release grants no lease beyond the configured length.
-    const starved =
-      this.vm.isCpuShort &&
-      [...this.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
+    const starved = this.vm.isCpuShort;
     this.detection.tick(now, progress, {
       load: pace.loadDetector.load,
       sleepMs: pace.sleepMs,
@@ -363,13 +352,11 @@ export class ReplicaEngine {
       if (byLease ? isQuiet(peer) : !this.vm.roster.receivesFrom(peer)) this.ports.suspectPath?.(peer);
   }
 
-  /** Whether there is a primary, and all members are reachable and support lengthened leases. */
+  /** Whether there is a primary, and all members are reachable. */
   private maySleep(): boolean {
     const { self, members } = this.options.core;
     const isHealthy = (peer: NodeId): boolean =>
-      this.peers.isTrusted(peer) &&
-      this.vm.roster.isReachable(peer) &&
-      this.ports.protocolOf(peer) >= readinessProtocol;
+      this.peers.isTrusted(peer) && this.vm.roster.isReachable(peer);
     return this.primary !== null && members.every((member) => member === self || isHealthy(member));
   }
 

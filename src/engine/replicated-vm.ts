@@ -17,7 +17,7 @@ import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
 import type { StreamEvent } from '../ports/stream.js';
 import type { TransferRecord } from '../transfer/types.js';
-import { mailTags, verdictProtocol } from '../wire/engine-mail.js';
+import { mailTags } from '../wire/engine-mail.js';
 import type { GuestPhase, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { TransferOutcome } from './members/handover.js';
@@ -75,7 +75,7 @@ export class ReplicatedVm {
   >;
   readonly record: Pick<
     SharedRecord,
-    'current' | 'commit' | 'propose' | 'adopt' | 'adoptSchedule' | 'adoptShape' | 'onPeerUp' | 'idle'
+    'current' | 'commit' | 'protocol' | 'propose' | 'adoptSchedule' | 'adoptShape' | 'onPeerUp' | 'idle'
   >;
   readonly sessions: Pick<
     SessionDriver,
@@ -246,7 +246,7 @@ export class ReplicatedVm {
     const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
     const rest = guests.filter(({ node }) => node !== peer && !this.parts.transfer.isFailing(node));
     const needed = guests.some(({ node }) => node === peer) && rest.length <= designed;
-    if (!needed || this.ports.protocolOf(peer) < verdictProtocol) return 0;
+    if (!needed) return 0;
     return Math.ceil((this.parts.queue.generations?.extents ?? 0) / this.options.transfer.core.sliceMiB);
   }
 

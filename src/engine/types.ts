@@ -9,6 +9,7 @@ import type { LoggedEntry } from '../guest/bootable-set.js';
 import type { ClusterRecord } from '../guest/record.js';
 import type { Shape } from '../guest/shape.js';
 import type { Decided, HealthOptions } from '../health/types.js';
+import type { Range } from '../lib/formats.js';
 import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
 import type { LedgerOptions } from '../output/types.js';
 import type { Clock } from '../ports/clock.js';
@@ -38,6 +39,8 @@ export interface EngineOptions {
   /** Must list the same members as `core`. Absent: the members have no names or hosts. */
   readonly membership?: Membership;
   readonly safety: SafetyState;
+  /** The versions that this member speaks. */
+  readonly protocols: Range;
   readonly hardState: HardState;
   /** The log as the scan at startup found it. The data plane starts with `hardState.view` promised. */
   readonly tail: LogTail;
@@ -170,8 +173,8 @@ export interface EnginePorts {
   readonly markLogFsynced: () => Promise<void>;
   /** The stored mark that a crash may lose entries, for `durability: memory`. Absent: none is needed. */
   readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> } | undefined;
-  /** Returns the newest protocol version that the peer has announced. */
-  readonly protocolOf: (peer: NodeId) => number;
+  /** The newest protocol version that the peer has announced; null: it has not connected. */
+  readonly protocolOf: (peer: NodeId) => number | null;
   /**
    * Returns why the peer's CPU cannot run this replica's guest; null: it can. Absent: all hosts are alike.
    */

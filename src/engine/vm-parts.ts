@@ -95,8 +95,7 @@ export function buildParts(options: EngineOptions, ports: VmPorts, owner: VmOwne
 
 /** Builds the parts for the local guest and disks, and for what this member knows and reports. */
 function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp, entered }: VmOwner) {
-  const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, protocolOf, stopped, consensus } =
-    ports;
+  const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, stopped, consensus } = ports;
   const { core, reportIntervalMs } = options;
   const { self } = core;
   const noted = {
@@ -155,7 +154,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     },
   );
   const adoption = new Adoption(options, {
-    ...{ plane, guest, keeper, queue, peers, disks, log, protocolOf, bootable, now, requestTick },
+    ...{ plane, guest, keeper, queue, peers, disks, log, bootable, now, requestTick },
   });
   const isPaused = (): boolean => parts().transfer.pauses;
   const isResyncing = (): boolean => parts().transfer.receiving !== null;
@@ -177,7 +176,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     restarts: parts().hotPlug.isAnnounced,
   });
   const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
-  const reported = { plane, keeper, roster, peers, now, protocolOf, stopped, viewStartOp, host };
+  const reported = { plane, keeper, roster, peers, now, stopped, viewStartOp, host };
   const reporter = new Reporter(reportIntervalMs, reported);
   const branchId = (): number => branchIdOf(options.transfer.key());
   const stream = new StreamDisks({ plane, keeper, queue, peers, log, stopped, branchId });
@@ -224,7 +223,6 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     boots,
     record,
     announce,
-    protocolOf,
     recordDisruption,
   });
   const memberChanges = new MemberChanges(options, {
@@ -235,7 +233,6 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     record,
     disks,
     clock,
-    protocolOf,
     verdict: owner.verdictOf,
     leaseMs: ports.leaseMs,
     isTransferringLeadership: ports.isTransferringLeadership,
@@ -271,7 +268,7 @@ function replicationParts(
   owner: VmOwner,
   built: GuestParts & ControlParts,
 ) {
-  const { plane, guest, peers, clock, now, log, fail, protocolOf } = ports;
+  const { plane, guest, peers, clock, now, log, fail } = ports;
   const { disks, queue, keeper, readiness, roster, guard, voters } = built;
   const { self } = options.core;
   const primary = (): NodeId | null => ports.consensus().primary;
@@ -283,7 +280,6 @@ function replicationParts(
     disks,
     now,
     log,
-    protocolOf,
     primary,
     activity: ports.activity,
     describeMachine: () => machine.description,
@@ -331,7 +327,6 @@ function replicationParts(
     queue,
     now,
     log,
-    protocolOf,
     hasDisks: disks !== null,
     recordDisruption: ports.recordDisruption,
     cpuMismatch: ports.cpuMismatch,
@@ -352,7 +347,6 @@ function replicationParts(
       transfer,
       now,
       log,
-      protocolOf,
       primary,
     });
   const resyncs = transfer.queue;

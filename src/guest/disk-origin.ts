@@ -40,7 +40,7 @@ export function compareTerms(one: Served, other: Served): number {
 
 function isNewer(one: Served, than: Served): boolean {
   const order = compareTerms(one, than);
-  if (order !== 0 || one.servedOp === null || than.servedOp === null) return order > 0;
+  if (order !== 0) return order > 0;
   return one.servedOp > than.servedOp;
 }
 
@@ -58,7 +58,7 @@ export function learnNote(
 ): DiskNote {
   if (!isNewer(report, note)) return note;
   const { servedView, count, server, chosen } = report;
-  const servedOp = report.servedOp ?? 0;
+  const { servedOp } = report;
   const forgotten = compareTerms(report, note) > 0 || servedOp > recoveredOp;
   const outdated = server === self && !chosen && forgotten && note.content === 'whole';
   return {

@@ -1,6 +1,6 @@
 /**
  * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, its
- * virtual hardware (shape), its CD-ROM images, and the schedule of `falcon backup`.
+ * virtual hardware (shape), its CD-ROM images, the schedule of `falcon backup`, and the members' protocol.
  *
  * Only log entries change the record. The log is truncated, and is not replayed at a start, so members also
  * store the record and send it to each other. Every part of it is monotonic, so records can be merged in any
@@ -56,6 +56,8 @@ export interface ClusterRecord {
   readonly media?: MediaOrder;
   readonly schedule?: ScheduleOrder;
   readonly backupRun?: ArchiveRun;
+  /** All members have reported that they speak it. Absent: 14. */
+  readonly protocol?: number;
 }
 
 /** The part of the record that an update of stopped disks changes with them. */
@@ -96,7 +98,9 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
     later(known.backupRun, other.backupRun),
   ];
   const media = laterMedia(known.media, other.media);
+  const protocol = (other.protocol ?? 0) > (known.protocol ?? 0) ? other.protocol : known.protocol;
   const isSame =
+    protocol === known.protocol &&
     shape === known.shape &&
     media === known.media &&
     schedule === known.schedule &&
@@ -107,6 +111,7 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
     ...(media && { media }),
     ...(schedule && { schedule }),
     ...(backupRun && { backupRun }),
+    ...(protocol !== undefined && { protocol }),
     power,
     hosts: [...known.hosts.filter(({ node }) => !hosts.some((one) => one.node === node)), ...hosts],
     disks: [...known.disks.filter(({ name }) => !disks.some((one) => one.name === name)), ...disks],
@@ -118,10 +123,20 @@ export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
 }
 
 export function isRecordEntry(value: unknown): value is RecordEntry {
-  const { power, hosts, disks, halt, shape, media, schedule, backupRun } = fieldsOf<RecordEntry>(value);
+  const {
+    power,
+    hosts,
+    disks,
+    halt,
+    shape,
+    media,
+    schedule,
+    backupRun,
+    protocol = 0,
+  } = fieldsOf<RecordEntry>(value);
   const { view, count, desired, graceMs, pressedBootOp = 0 } = fieldsOf<PowerOrder>(power);
   return (
-    areCounts([view, count, graceMs, pressedBootOp]) &&
+    areCounts([view, count, graceMs, pressedBootOp, protocol]) &&
     desiredStates.some((one) => one === desired) &&
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
     (shape === undefined || isShapeOrder(shape)) &&

@@ -14,7 +14,7 @@ export function isEligible(member: Member): boolean {
 
 /**
  * Whether the member has repeated its health probes since the primary found its own newest fault, at
- * `faultAt`. A member of an earlier release does not report this, and is trusted.
+ * `faultAt`. One that has sent no report is trusted.
  */
 export function isRechecked({ recheckedFor }: Member, faultAt: number): boolean {
   return recheckedFor === null || recheckedFor === faultAt;

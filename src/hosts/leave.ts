@@ -2,7 +2,6 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 
 import type { NodeConfig } from '../api/config/config.js';
-import { boundsOf } from '../api/config/timeouts.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { hasGuest, noGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
 import type { Say } from '../api/host/lifecycle.js';
@@ -36,8 +35,7 @@ export async function leaveHost(place: ClusterPlace, node: NodeConfig, say: Say)
   try {
     await untilReady(host, reason, tell);
   } catch (error) {
-    if (asFalconError(error).code !== 'METHOD_UNKNOWN') tell(formatError(error));
-    else await handOverAsReleased(host, place, tell);
+    tell(formatError(error));
   }
   await stopKeepingGuests(place, [node], say);
 }
@@ -55,15 +53,6 @@ async function untilReady(host: LocalHost, reason: StopReason, tell: Say): Promi
       const mayAnswer = reason === 'shutdown' && asFalconError(error).code === 'DAEMON_TIMEOUT';
       if (!mayAnswer || monotonicMs() - heardAt >= bounds.departureGraceMs) throw error;
     }
-  }
-}
-
-/** The daemon was started before the package was upgraded. */
-async function handOverAsReleased(host: LocalHost, place: ClusterPlace, tell: Say): Promise<void> {
-  try {
-    await host.ask('transfer-leader', { to: null }, { timeoutMs: boundsOf(place).adminTransferMs });
-  } catch (error) {
-    if (asFalconError(error).code !== 'NOT_PRIMARY') tell(formatError(error));
   }
 }
 

@@ -14,6 +14,7 @@ import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
+import { formats, stepBetween } from '../lib/formats.js';
 import { FalconError } from '../lib/errors.js';
 import type { ExaminedHost, Host } from './host.js';
 import { hasOwnPart } from './hosted.js';
@@ -102,14 +103,9 @@ export async function statusOf(
   node: string,
   options: CallOptions = {},
 ): Promise<ReplicaStatus> {
-  // The reply is not validated. An older daemon omits some fields.
   const status = await cluster.host(node).ask('status', {}, options);
-  const { version, formats } = status as Partial<ReplicaStatus>;
-  if (version !== undefined && formats === undefined)
-    throw new FalconError(
-      'VERSION_MISMATCH',
-      `${node} runs a release that is too old for this command or for a rolling upgrade; run falcon down, then falcon up`,
-      { node },
-    );
-  return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
+  // The reply is not validated, and the first release has no `formats`.
+  if (((status as Partial<ReplicaStatus>).formats?.protocol.newest ?? 0) < formats.protocol.oldest)
+    throw new FalconError('VERSION_MISMATCH', `${node} runs ${status.version}; ${stepBetween}`, { node });
+  return status;
 }

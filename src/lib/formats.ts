@@ -30,7 +30,10 @@ export const version = manifest.version;
 
 export const formats = manifest.formats;
 
-/** The protocol versions that this build may use once the log requires version `needed`; 0: it requires none. */
+/** The way out for a running cluster that is too old for this build. */
+export const stepBetween = 'upgrade the cluster to 0.4.0 first, or stop it with its own falcon down';
+
+/** The protocol versions that this build may use in a cluster whose protocol is `needed`. */
 export function spokenFrom(needed: number, { oldest, newest } = formats.protocol): Range {
   return { oldest: Math.max(oldest, needed), newest };
 }
@@ -43,15 +46,6 @@ export function includes({ oldest, newest }: Range, version: number): boolean {
 export function common(a: Range, b: Range): number | null {
   const newest = Math.min(a.newest, b.newest);
   return newest >= Math.max(a.oldest, b.oldest) ? newest : null;
-}
-
-/**
- * The newest version that all members support. Features of a later version, above all log entries, are used
- * only once all members support it. `others`: each member's newest version; null: not reported yet, so it may
- * be the oldest that this build supports.
- */
-export function spokenByAll(others: Iterable<number | null>, { oldest, newest } = formats.protocol): number {
-  return Math.min(newest, ...[...others].map((other) => other ?? oldest));
 }
 
 export function rangeText({ oldest, newest }: Range): string {

@@ -82,7 +82,6 @@ export async function verdictBearer(
   const primary = primaryOf(rows);
   const [follower] = answered(rows).sort((a, b) => b.view - a.view);
   if (primary !== null || follower?.primary == null) return primary;
-  // An older release does not know the request.
   const { verdict, ...rest } = await cluster
     .host(follower.node)
     .ask('verdict')
@@ -109,13 +108,18 @@ async function endOf(cluster: OpenCluster, node: string, code: string): Promise<
   }
 }
 
+/** Errors: VERSION_MISMATCH if a replica runs a release from before the previous one. */
+export function refuseOlder(rows: readonly StatusRow[]): void {
+  for (const row of rows)
+    if ('error' in row && row.error.code === 'VERSION_MISMATCH')
+      throw remoteError(row.error.code, row.error.message);
+}
+
 /** Errors, if no replica answers: CLUSTER_ELSEWHERE, VERSION_MISMATCH, or DAEMON_UNREACHABLE with the reasons that are known. */
 export function refuseSilence(place: ClusterPlace, rows: readonly StatusRow[]): void {
   if (answered(rows).length > 0) return;
   if (!hasMachines(place)) refuseElsewhere(place);
-  for (const row of rows)
-    if ('error' in row && row.error.code === 'VERSION_MISMATCH')
-      throw remoteError(row.error.code, row.error.message);
+  refuseOlder(rows);
   const reasons = rows.flatMap((row) => endLines(row).map((line) => `; ${line}`));
   throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${nameOfVm(place)} answers${reasons.join('')}`);
 }

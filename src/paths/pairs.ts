@@ -1,9 +1,6 @@
 /** The network paths between two members. A path joins one address of each. */
 import { isIPv6 } from 'node:net';
 
-/** Members of an earlier protocol refuse a configuration with fallbacks. */
-export const pathsProtocol = 13;
-
 export interface Addressed {
   readonly address: string;
   readonly fallbacks?: readonly string[] | undefined;

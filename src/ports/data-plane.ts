@@ -83,8 +83,6 @@ export interface DataPlane extends StreamCommands {
   admitInput(admit: boolean): void;
   /** While it is isolated, the guest exchanges no frame with the network, as if its link were down. */
   isolate(isolated: boolean): void;
-  /** While no backup is active, a translated connection gets a receive window that only newer releases can hold. */
-  allowWideWindows(allowed: boolean): void;
   /** With `vm.backups: passive`, frames bypass the log unless this is required. */
   requireLoggedInput(required: boolean): void;
   /**
@@ -220,8 +218,6 @@ export interface TransferOpen {
   readonly mustStage?: boolean;
   /** Sets of pages travel as runs, and not as bitmaps. The same on both sides. */
   readonly pageRuns?: boolean;
-  /** Source: the target takes several questions about disks at once. */
-  readonly batches?: boolean;
   /** Source: the VM lacks this backup, so the session uses the cores that are idle. */
   readonly urgent?: boolean;
   /** Target that is not `based`: what has changed on its disks since a common generation. Absent: compare all. */

@@ -299,7 +299,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (lineage !== null) this.offer = { ...this.offer, lineage: all ? [] : lineage };
     if (lineage !== null && this.slice === 1) this.offer = { ...this.offer, repairs: true };
     const { target } = this;
-    const stream = target?.anyLane ? this.host.setting.streamFor?.(target) : undefined;
+    const stream = target && this.host.setting.streamFor?.(target);
     if (stream !== undefined)
       this.offer = { ...this.offer, stream: all || this.slice === 1 ? { ...stream, epochs: [] } : stream };
     this.phase = 'offering';

@@ -103,8 +103,7 @@ export class TransferSource implements ResyncHost {
     if (cause === 'mended') this.slices.begin(peer, slices);
     this.queue.request(peer, cause);
     if (!isUrgent(reason)) return;
-    const facts = this.facts.peers.find(({ node }) => node === peer);
-    const hasLane = facts !== undefined && freeLanes(facts, this.slots).length > 0;
+    const hasLane = this.facts.peers.some(({ node }) => node === peer) && freeLanes(this.slots).length > 0;
     const background = this.resyncs.find((one) => one.reason === 'turn');
     if (background?.peer === peer && reason === 'asked') background.cause = cause;
     else if (!hasLane && background?.mayYield) background.end('another resync has priority');

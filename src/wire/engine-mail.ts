@@ -1,6 +1,6 @@
 /**
- * The guest report, which the engines of two replicas exchange beside consensus, and the tags and protocol
- * versions of all control messages. A report is one tag byte followed by a msgpack array.
+ * The guest report, which the engines of two replicas exchange beside consensus, and the tags of all
+ * control messages. A report is one tag byte followed by a msgpack array.
  */
 import { pack } from 'msgpackr';
 
@@ -27,51 +27,6 @@ export const mailTags = {
   rdmaTest: 14,
   scrub: 15,
 } as const;
-
-/** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
-export const verdictProtocol = 11;
-
-/** The protocol that added readiness, stretched leases, durable checkpoints and the last sync of the disks. */
-export const readinessProtocol = 12;
-
-/** From this protocol on, a primary sends its verdict to a member that requests it. */
-export const relayProtocol = 12;
-
-/** From this version, a relayed verdict comes with the guest's usage. */
-export const usageProtocol = 14;
-
-/** From this protocol on, the cluster record has a backup schedule. */
-export const scheduleProtocol = 12;
-
-/** From this protocol on, a change of the VM's shape can remove a disk, and a member's disks can move. */
-export const diskChangeProtocol = 14;
-
-/** From this protocol on, a configuration can name root ports with hot-plug. */
-export const sparePortProtocol = 14;
-
-/** From this protocol on, `falcon backup --stream` can send deltas. */
-export const deltaBackupProtocol = 14;
-
-/** From this protocol on, page sets are run-length encoded, and a target reports that it is still preparing. */
-export const largeGuestProtocol = 12;
-
-/** The protocol that added adopted guests, departures and the side channel. */
-export const adoptionProtocol = 13;
-
-/** From this protocol on, the target of a resync accepts several disk queries at once. */
-export const diskBatchProtocol = 13;
-
-/** From this protocol on, a replica buffers 2 MiB of a connection's input for its guest, not 512 KiB. */
-export const wideWindowProtocol = 13;
-
-/** From this protocol on, an active backup can be repaired without a session. */
-export const repairProtocol = 14;
-
-/** From this protocol on, members report their machine, and the cluster record has media and hot-plugs. */
-export const machineProtocol = 14;
-
-/** From this protocol on, a server takes part in a scrub. */
-export const scrubProtocol = 15;
 
 /**
  * Faults that a member detects locally, and that keep it from being ready. Their order is part of the
@@ -126,7 +81,7 @@ export const guestConditions = [
   'reserved',
   /** It is paused at a checkpoint of the stream, and has to be activated before it executes the log. */
   'passive',
-  /** QEMU has refused to resume it. Older members ignore this and the following conditions. */
+  /** QEMU has refused to resume it. */
   'resume-failed',
   /** Its member leads, and has not opened its gate. */
   'failing-over',
@@ -139,7 +94,7 @@ export type GuestCondition = (typeof guestConditions)[number];
 export const resyncTurns = ['none', 'waiting', 'granted'] as const;
 export type ResyncTurn = (typeof resyncTurns)[number];
 
-/** The part of a report that describes the member's host. Absent before `readinessProtocol`. */
+/** The part of a report that describes the member's host. */
 export interface HostReport {
   /** The worst first. */
   readonly faults: readonly MemberFault[];
@@ -170,7 +125,7 @@ export interface HostReport {
   readonly departing: boolean;
   /** As the primary, it lets input bypass the log. */
   readonly bypassesLog: boolean;
-  /** A digest of its machine (src/guest/machine.ts); 0: it runs no guest, or does not report that. */
+  /** A digest of its machine (src/guest/machine.ts); 0: it runs no guest. */
   readonly machine: number;
   /** It has the VM's guest, and restarts to add a device (src/engine/vm/hot-plug.ts). */
   readonly restarts: boolean;
@@ -219,8 +174,7 @@ export interface GuestReport extends HostReport {
   /** These fields mirror DiskNote. A VM without disks reports zeros and 'empty'. */
   readonly servedView: number;
   readonly count: number;
-  /** null: the member's protocol has no such field. */
-  readonly servedOp: number | null;
+  readonly servedOp: number;
   readonly server: number;
   readonly chosen: boolean;
   readonly disks: DiskContent;
@@ -251,91 +205,71 @@ export const noGuest: GuestReport = {
 };
 
 const reportBytesMax = 160;
-/** The number of fields before `verdictProtocol`. Members of those protocols reject any other length. */
-const baseFields = 17;
-/** Fields that `verdictProtocol` added. Its members ignore what follows them. */
-const verdictFields = 4;
 
-/** `protocol`: the newest that the receiver supports. */
-export function encodeGuestReport(report: GuestReport, protocol: number = adoptionProtocol): Uint8Array {
-  // An older member must neither rely on an adopted guest nor boot the VM in its place.
-  if (report.phase === 'adopted' && protocol < adoptionProtocol)
-    return encodeGuestReport({ ...report, phase: 'running', conditions: ['resume-failed'] }, protocol);
+/** The fields in their order, each with its type. `optional` is a count, or -1. Further fields are ignored. */
+const layout = Object.entries({
+  ...{ bootOp: 'count', isRunning: 'flag', admittedBootOp: 'count', syncOp: 'count', isFilling: 'flag' },
+  ...{ asOf: 'count', isStale: 'flag', inSync: 'optional', heard: 'count', view: 'count' },
+  ...{ servedView: 'count', server: 'count', disks: 'count', levelAt: 'count', chosen: 'flag' },
+  ...{ count: 'count', isStalled: 'flag', phase: 'count', conditions: 'count', recovering: 'flag' },
+  ...{ servedOp: 'count', faults: 'count', reaches: 'optional', missesBeacons: 'optional' },
+  ...{ wantsStretch: 'count', electedView: 'count', choseActive: 'flag', behind: 'flag', lanProven: 'flag' },
+  ...{ resyncTurn: 'count', fsyncMs: 'count', faultAt: 'count', recheckedFor: 'optional', departing: 'flag' },
+  ...{ bypassesLog: 'flag', machine: 'count', restarts: 'flag' },
+} as const satisfies Record<keyof Encoded, string>);
+
+/** The flags that begin with `is` repeat `phase` and `conditions`. Nobody uses them, but 0.4.0 requires them. */
+type Encoded = {
+  readonly [Name in keyof GuestReport]: GuestReport[Name] extends boolean ? boolean : number;
+} & Readonly<Record<'isRunning' | 'isFilling' | 'isStale' | 'isStalled', boolean>>;
+
+export function encodeGuestReport(report: GuestReport): Uint8Array {
   const { phase, conditions } = report;
-  const extended = protocol >= verdictProtocol;
-  const fields = [
-    report.bootOp,
-    phase === 'running',
-    report.admittedBootOp,
-    report.syncOp,
-    phase === 'receiving' || phase === 'applying',
-    report.asOf,
-    conditions.includes('stale') || conditions.includes('unresponsive'),
-    report.inSync,
-    report.heard,
-    report.view,
-    report.servedView,
-    report.server,
-    diskContents.indexOf(report.disks === 'outdated' && !extended ? 'partial' : report.disks),
-    report.levelAt,
-    report.chosen,
-    report.count,
-    conditions.includes('disk-stalled'),
-  ];
-  const mask = bitsOf(conditions, guestConditions);
-  if (extended) fields.push(guestPhases.indexOf(phase), mask, report.recovering, report.servedOp ?? 0);
-  if (protocol >= readinessProtocol) {
-    fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
-    fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
-    fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
-    fields.push(report.faultAt, report.recheckedFor ?? -1, report.departing, report.bypassesLog);
-  }
-  if (protocol >= machineProtocol) fields.push(report.machine, report.restarts);
-  return Uint8Array.from([mailTags.engine, ...pack(fields)]);
+  const encoded: Encoded = {
+    ...report,
+    isRunning: phase === 'running',
+    isFilling: phase === 'receiving' || phase === 'applying',
+    isStale: conditions.includes('stale') || conditions.includes('unresponsive'),
+    isStalled: conditions.includes('disk-stalled'),
+    disks: diskContents.indexOf(report.disks),
+    phase: guestPhases.indexOf(phase),
+    conditions: bitsOf(conditions, guestConditions),
+    faults: bitsOf(report.faults, memberFaults),
+    reaches: report.reaches ?? -1,
+    missesBeacons: report.missesBeacons ?? -1,
+    resyncTurn: resyncTurns.indexOf(report.resyncTurn),
+    recheckedFor: report.recheckedFor ?? -1,
+  };
+  return Uint8Array.from([mailTags.engine, ...pack(layout.map(([name]) => encoded[name as keyof Encoded]))]);
 }
 
 /** null: malformed. */
 export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
   if (bytes.length < 2 || bytes.length > reportBytesMax || bytes[0] !== mailTags.engine) return null;
-  const value = unpacked(bytes.subarray(1));
-  if (!Array.isArray(value)) return null;
-  const report = decodeBase(value);
-  if (report === null || value.length === baseFields) return report;
-  const [index, mask, recovering, servedOp] = value.slice(baseFields) as unknown[];
-  const phase = isCount(index) ? guestPhases[index] : undefined;
-  if (phase === undefined || !isCount(mask) || typeof recovering !== 'boolean' || !isCount(servedOp))
-    return null;
-  const extended = { ...report, phase, conditions: namesOf(mask, guestConditions), recovering, servedOp };
-  const rest = value.slice(baseFields + verdictFields);
-  return rest.length === 0 ? extended : withHost(extended, rest);
-}
-
-function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
-  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
-  // Earlier releases of the protocol omit these fields.
-  const [turn, fsyncMs, faultAt, recheckedFor, departing, bypassesLog, machine, restarts] = fields.slice(8);
-  if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
-  if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
-  if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
-    return null;
+  const values = unpacked(bytes.subarray(1));
+  if (!Array.isArray(values)) return null;
+  const fields: Record<string, unknown> = { ...noGuest };
+  for (const [at, [name, type]] of layout.entries()) {
+    const value: unknown = values[at];
+    const fits =
+      type === 'flag' ? typeof value === 'boolean' : isCount(value) || (type === 'optional' && value === -1);
+    if (!fits) return null;
+    if (name in noGuest) fields[name] = value;
+  }
+  const encoded = fields as Pick<Encoded, keyof GuestReport>;
+  const [disks, phase] = [diskContents[encoded.disks], guestPhases[encoded.phase]];
+  if (disks === undefined || phase === undefined || encoded.inSync >= 2 ** 32) return null;
+  const orNull = (value: number): number | null => (value < 0 ? null : value);
   return {
-    ...report,
-    lanProven,
-    resyncTurn: resyncTurns.find((_one, index) => index === turn) ?? 'none',
-    faults: namesOf(faults, memberFaults),
-    reaches: isCount(reaches) ? reaches : null,
-    missesBeacons: isCount(missesBeacons) ? missesBeacons : null,
-    wantsStretch,
-    electedView,
-    choseActive,
-    behind,
-    fsyncMs: isCount(fsyncMs) ? fsyncMs : 0,
-    faultAt: isCount(faultAt) ? faultAt : 0,
-    recheckedFor: isCount(recheckedFor) ? recheckedFor : null,
-    departing: departing === true,
-    bypassesLog: bypassesLog === true,
-    machine: isCount(machine) ? machine : 0,
-    restarts: restarts === true,
+    ...encoded,
+    disks,
+    phase,
+    conditions: namesOf(encoded.conditions, guestConditions),
+    faults: namesOf(encoded.faults, memberFaults),
+    reaches: orNull(encoded.reaches),
+    missesBeacons: orNull(encoded.missesBeacons),
+    resyncTurn: resyncTurns[encoded.resyncTurn] ?? 'none',
+    recheckedFor: orNull(encoded.recheckedFor),
   };
 }
 
@@ -345,45 +279,6 @@ function bitsOf<Name>(names: readonly Name[], all: readonly Name[]): number {
 
 function namesOf<Name>(bits: number, all: readonly Name[]): Name[] {
   return all.filter((_one, bit) => ((bits >>> bit) & 1) === 1);
-}
-
-function decodeBase(fields: readonly unknown[]): GuestReport | null {
-  const [bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard, ...more] = fields;
-  const [view, servedView, server, content, levelAt, chosen, count, stuck] = more;
-  if (![ready, filling, behind, chosen, stuck].every((flag) => typeof flag === 'boolean')) return null;
-  if (!isCount(bootOp) || !isCount(admittedBootOp) || !isCount(syncOp) || !isCount(asOf) || !isCount(heard))
-    return null;
-  if (!isCount(view) || !isCount(servedView) || !isCount(server) || !isCount(content) || !isCount(levelAt))
-    return null;
-  if (!isCount(count)) return null;
-  const disks = diskContents[content];
-  if (disks === undefined) return null;
-  if (!Number.isInteger(inSync) || (inSync as number) < -1 || (inSync as number) >= 2 ** 32) return null;
-  const conditions: GuestCondition[] = [];
-  if (behind === true) conditions.push('stale');
-  if (stuck === true) conditions.push('disk-stalled');
-  const idle = bootOp > 0 ? 'booting' : 'absent';
-  return {
-    phase: ready === true ? 'running' : filling === true ? 'receiving' : idle,
-    conditions,
-    bootOp,
-    admittedBootOp,
-    syncOp,
-    asOf,
-    inSync: inSync as number,
-    heard,
-    view,
-    recovering: false,
-    servedView,
-    count,
-    servedOp: null,
-    server,
-    chosen: chosen === true,
-    disks,
-    levelAt,
-    behind: false,
-    ...noHostReport,
-  };
 }
 
 /** Whether two reports are equal, apart from the counters that grow with traffic. */

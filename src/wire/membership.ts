@@ -6,9 +6,6 @@ import { bounds } from '../lib/bounds.js';
 import { areCounts } from './disk-history.js';
 import { fieldsOf } from './unpacked.js';
 
-/** The first version of the protocol whose members can change the membership. */
-export const membershipProtocol = 11;
-
 export interface Member {
   /** Indexes rings and bit masks. A later member may get the id of a removed one. */
   readonly id: number;

@@ -59,12 +59,12 @@ export type TransferMessage =
       readonly keep: boolean;
       /**
        * The lineage of the source's disks; empty: compare them in full. If present, their history follows the
-       * device state. From protocol 11.
+       * device state.
        */
       readonly lineage?: readonly Branch[];
       /** With a `lineage`: this checkpoint completes a series that has compared the disks in full. */
       readonly repairs?: true;
-      /** From protocol 11. Absent: the target becomes active, and no epoch is a common point. */
+      /** Absent: the target becomes active, and no epoch is a common point. */
       readonly stream?: StreamOffer;
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
@@ -94,7 +94,7 @@ export type TransferMessage =
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
-  /** In answer to a repeated offer: the target is still allocating the guest's memory. From protocol 12. */
+  /** In answer to a repeated offer: the target is still allocating the guest's memory. */
   | { readonly type: 'preparing'; readonly session: SessionId }
   | { readonly type: 'refuse'; readonly session: SessionId; readonly reason: string }
   /** Either side aborts the session. */
@@ -182,7 +182,7 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   }
 }
 
-/** Absent fields are null, and trailing ones are omitted, because protocol 10 accepts none. */
+/** Absent fields are null, and trailing ones are omitted. */
 function optionalFields(fields: readonly unknown[]): unknown[] {
   return fields
     .slice(0, fields.findLastIndex((field) => field !== undefined) + 1)

@@ -130,7 +130,7 @@ struct Pair {
 
   falcon::Status Open(bool keep) {
     source = std::make_unique<DiskSource>(
-        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key, batches},
+        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key},
         Places("source", false));
     target = std::make_unique<DiskTarget>(
         DiskSession{7, &aside, &inboxes[1], writers[1].get(), key}, Places("target", keep));
@@ -165,7 +165,6 @@ struct Pair {
   }
 
   std::vector<size_t> disk_pages;
-  bool batches = true;
   size_t steps = 0;  // each moves what both sides have posted
   std::string directory;
   std::vector<std::string> used;
@@ -198,26 +197,21 @@ TEST(what_differs_goes_over_and_nothing_else) {
   CHECK(pair.Figures().equal == 3);
 }
 
-TEST(a_batch_of_windows_takes_one_round_trip_and_an_older_target_gets_none) {
+TEST(a_batch_of_windows_takes_one_round_trip) {
   constexpr size_t kWindows = 40;
-  std::vector<size_t> steps;
-  for (const bool batches : {false, true}) {
-    Pair pair({kWindows * kWindowPages, 64});
-    pair.batches = batches;
-    for (size_t window = 0; window < kWindows; ++window) {
-      pair.Write(pair.sources, 0, window * kWindowPages + window, 1);
-      pair.Write(pair.targets, 0, window * kWindowPages + (window % 3 == 0 ? window : 500), 1);
-    }
-    REQUIRE(pair.Open(true).ok());
-    REQUIRE(pair.Sweep().ok());
-    CHECK(pair.Figures().equal == 14);
-    CHECK(pair.Figures().sent == 2 * (kWindows - 14));
-    CHECK(pair.source->progress()[0] == kWindows * kWindowPages);
-    pair.Apply();
-    CHECK(pair.Equal());
-    steps.push_back(pair.steps);
+  Pair pair({kWindows * kWindowPages, 64});
+  for (size_t window = 0; window < kWindows; ++window) {
+    pair.Write(pair.sources, 0, window * kWindowPages + window, 1);
+    pair.Write(pair.targets, 0, window * kWindowPages + (window % 3 == 0 ? window : 500), 1);
   }
-  CHECK(steps[0] > 5 * steps[1]);
+  REQUIRE(pair.Open(true).ok());
+  REQUIRE(pair.Sweep().ok());
+  CHECK(pair.Figures().equal == 14);
+  CHECK(pair.Figures().sent == 2 * (kWindows - 14));
+  CHECK(pair.source->progress()[0] == kWindows * kWindowPages);
+  pair.Apply();
+  CHECK(pair.Equal());
+  CHECK(pair.steps < kWindows);
 }
 
 TEST(pages_that_fill_several_turns_all_arrive) {

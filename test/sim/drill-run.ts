@@ -24,7 +24,7 @@ import { repairSteps } from './repair-steps.js';
 import { rot, rotUpsets, rotVictims } from './rot.js';
 import type { RotEpisode } from './rot.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
-import { deployment, isDeploymentSeed, limits } from './settings.js';
+import { deployment, isDeploymentSeed, limits, mixedReleases } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
 import type { SharedName } from './shared-faults.js';
 import { killAtStep, streamSteps, victims } from './stream-steps.js';
@@ -166,7 +166,8 @@ function rotEpisodes(seed: number): Episode[] {
 
 /** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
-  return drawnPlan(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
+  const fixed = backups === undefined && isDeploymentSeed(seed) ? deployment : {};
+  return drawnPlan(seed, backups, { ...fixed, ...mixedReleases(seed) });
 }
 
 /** The plan that a seed draws, with the settings of `fixed`. */

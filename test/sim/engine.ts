@@ -23,6 +23,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { replaceSector } from '../../src/lib/forced-file.js';
 import { formats } from '../../src/lib/formats.js';
+import type { Range } from '../../src/lib/formats.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord, VerifyRecord } from '../../src/transfer/types.js';
 import { followRecord } from './devices.js';
@@ -124,6 +125,7 @@ export function makeEngine(
       record: node.record,
       shape: { id: node.machine.running, spec: '' },
       ...(production && settings),
+      protocols: protocolsOf(world, node),
     },
     {
       plane,
@@ -148,6 +150,10 @@ export function makeEngine(
       },
       keepRecord: async (record) => {
         await world.writeDirectory(node, replacedFile);
+        assert(
+          (record.protocol ?? 0) <= protocolsOf(world, node).newest,
+          `${id} does not speak the cluster's protocol`,
+        );
         keepRecord(node, record);
       },
       keepMembership: async (next) => {
@@ -161,7 +167,7 @@ export function makeEngine(
       activity: (activity) => {
         if (activity.type === 'disruption') journal(world, node, activity.record);
       },
-      protocolOf: () => formats.protocol.newest,
+      protocolOf: (peer) => protocolsOf(world, world.nodes[peer]!).newest,
       decided: ({ decision }) => {
         world.decisions[decision]++;
         if (decision === 'boot') world.bootsAnew();
@@ -174,7 +180,10 @@ export function makeEngine(
           Object.assign(node.machine, { configured, restarts: true });
         },
       },
-      onScrubMessage: (from, bytes) => void node.scrub?.scrub.onMail(from, bytes),
+      onScrubMessage: (from, bytes) => {
+        assert(!world.outdated.has(node), 'a member of the previous protocol gets a message of the scrub');
+        void node.scrub?.scrub.onMail(from, bytes);
+      },
       onMarked: () => world.beacons.instruct(node),
       suspectPath: (peer) => world.paths?.suspect(id, peer),
       sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
@@ -199,6 +208,15 @@ export function makeEngine(
   );
   node.scrub = node.storage && world.runsGuest(id) ? new SimScrub(world, node, { engine, plane }) : null;
   return engine;
+}
+
+/** Unless the world mixes releases, its cluster has always had the present protocol. */
+function protocolsOf({ options, outdated }: World, node: SimNode): Range {
+  const { oldest, newest } = formats.protocol;
+  return {
+    oldest: options.outdated === undefined ? newest : oldest,
+    newest: outdated.has(node) ? oldest : newest,
+  };
 }
 
 /** The frames may have been taken by a guest that has ended since. */

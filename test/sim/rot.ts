@@ -4,6 +4,7 @@ import { statSync, utimesSync } from 'node:fs';
 import type { Pass } from '../../src/daemon/scrub/state.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { hasScrub } from '../../src/wire/previous-protocol.js';
 import { crash } from './daemon-faults.js';
 import type { Drill } from './drill.js';
 import { transfer, verdictOf } from './engine.js';
@@ -33,8 +34,21 @@ function lastPass(drill: Drill): Pass | null {
   return drill.judge.server?.scrub?.scrub.state.pass ?? null;
 }
 
+/** Restarts the daemons of the previous release, since a scrub needs the present one. */
+async function upgrade(drill: Drill): Promise<void> {
+  for (const node of drill.alive.filter((one) => drill.world.outdated.has(one))) {
+    drill.judge.expectProtection(null);
+    drill.judge.expectIncremental(null);
+    crash(drill, [node]);
+    await drill.recover();
+  }
+  const hasRisen = (): boolean => hasScrub(drill.judge.server?.engine?.vm.record.protocol ?? 0);
+  if (!hasRisen()) await drill.until("the cluster's protocol does not rise", hasRisen);
+}
+
 /** `falcon verify --disks`, repeated if the next primary has not received it. */
 export async function scrubNow(drill: Drill): Promise<Pass> {
+  await upgrade(drill);
   for (let tries = 0; ; tries++) {
     assert(tries < 5, 'no scrub completes');
     const primary = await drill.primary();
@@ -80,6 +94,7 @@ export async function rot(
   { victim, isBusy, isKnown, upset, mustRepair }: RotEpisode,
 ): Promise<void> {
   const { world, random } = drill;
+  await upgrade(drill);
   if (isKnown) await scrubSound(drill);
   const primary = await drill.primary();
   const victims = {

@@ -7,7 +7,7 @@ import type { BackupSetting, ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
 import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncOpOf } from './engine.js';
 import type { CheckpointCounts } from './native-simulation.js';
-import { deployment, isDeploymentSeed, otherTimes } from './settings.js';
+import { deployment, isDeploymentSeed, mixedReleases, otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
 import type { SimNode, WorldOptions } from './world.js';
 
@@ -140,7 +140,8 @@ export function mostlyDefaults(seed: number, release: ReleaseMode, backups?: Bac
 
 /** A third of the seeds simulate README's deployment, unless `backups` is given. */
 export function runSeed(seed: number, backups?: BackupSetting): Promise<RunResult> {
-  return runDrawnSeed(seed, backups, backups === undefined && isDeploymentSeed(seed) ? deployment : {});
+  const fixed = backups === undefined && isDeploymentSeed(seed) ? deployment : {};
+  return runDrawnSeed(seed, backups, { ...fixed, ...mixedReleases(seed) });
 }
 
 /** The run that a seed draws, with the settings of `fixed`. */

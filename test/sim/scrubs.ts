@@ -7,7 +7,6 @@ import { Scrub } from '../../src/daemon/scrub/scrub.js';
 import type { ScrubPorts } from '../../src/daemon/scrub/ports.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { readText } from '../../src/lib/forced-file.js';
-import { formats } from '../../src/lib/formats.js';
 import { digestBytes } from '../../src/ports/scrub-files.js';
 import type { ScrubFiles } from '../../src/ports/scrub-files.js';
 import { pageBytes, pagesAMiB } from './host-storage.js';
@@ -55,7 +54,6 @@ export class SimScrub {
     this.scrub = new Scrub({
       ...{ self: node.id, engine, plane, now: this.now, files: this.files(node), nameOf: String },
       disks: () => node.guest?.disks ?? [],
-      speaks: () => formats.protocol.newest,
       date: () => Math.floor(world.nowNs / nsPerMs) + world.skippedMs,
       sleep: (ms) => this.sleep(ms / timeScale),
       report: ({ detail, reason }) => world.log(`${node.id} ${detail}: ${reason}`),

@@ -26,6 +26,12 @@ export const deployment = {
   whenUnprotected: 'serve',
 } as const;
 
+/** In a tenth of the seeds, one or two members begin with the previous protocol. */
+export function mixedReleases(seed: number): Pick<WorldOptions, 'outdated'> {
+  const first = Math.floor(seed / 10) % 3;
+  return seed % 10 === 7 ? { outdated: [first, ...(seed % 20 === 7 ? [(first + 1) % 3] : [])] } : {};
+}
+
 /** Whether a seed simulates `deployment`, whatever it would draw. */
 export function isDeploymentSeed(seed: number): boolean {
   return seed % 3 === 0;

@@ -98,6 +98,8 @@ export interface WorldOptions {
   readonly arrival?: { readonly on: NodeId; readonly guarded: boolean };
   /** Deadlines, intervals and rings are the daemon's, and not shrunk. */
   readonly productionTiming?: boolean;
+  /** These members speak only the previous protocol, until their second start. */
+  readonly outdated?: readonly NodeId[];
   readonly onPoweroff?: EngineOptions['onPoweroff'];
   readonly whenUnprotected?: EngineOptions['whenUnprotected'];
 }
@@ -327,6 +329,8 @@ export class World {
     node.unforced = !forces(safety);
     node.alive = true;
     node.paused = false;
+    if (!node.started && this.options.outdated?.includes(node.id) === true) this.outdated.add(node);
+    else this.outdated.delete(node);
     node.started = true;
     node.bootOp = 0;
     Object.assign(node.machine, { running: node.machine.configured, restarts: false });
@@ -496,6 +500,8 @@ export class World {
   readonly stood = new Map<number, Map<NodeId, Capture>>();
   private readonly flipped = new Map<NodeId, Flipped>();
   flips = 0;
+  /** The members that run the previous release. */
+  readonly outdated = new Set<SimNode>();
   /** An image has planted damage, so it differs from its checkpoints. */
   hasRot = false;
   /** The date is so far ahead of the world's time. */

@@ -2,7 +2,7 @@
 import type { StreamProgress } from '../../src/ports/stream.js';
 
 /** A member that gets one session at a time, and that nothing rests on. */
-export const plainPeer = { booting: false, mustStage: false, reserved: false, anyLane: false } as const;
+export const plainPeer = { booting: false, mustStage: false, reserved: false } as const;
 
 export const noStream: StreamProgress = {
   takesCheckpoints: false,

@@ -190,8 +190,8 @@ void t.test('a configured kind holds, except during a rolling upgrade', async (t
   t.same(new Service('active').run(5000, random), []);
   const service = new Service('passive');
   t.same(service.run(2 * trialMinMs, deterministic), []);
-  service.run(windowMs, random, { obstacle: 'older-member' });
-  t.same(service.policy.current, { mode: 'active', reason: 'older-member' });
+  service.run(windowMs, random, { obstacle: 'unsupported' });
+  t.same(service.policy.current, { mode: 'active', reason: 'unsupported' });
   service.run(windowMs, random);
   t.same(service.policy.current, { mode: 'passive', reason: 'configured' });
 });

@@ -129,9 +129,6 @@ void t.test('what members tell of their guests', (t) => {
     wantsStretch: 4,
   } as const;
   const report = { ...plain, ...host, electedView: 7, choseActive: true, behind: true };
-  t.same(decodeGuestReport(encodeGuestReport(report, 11)), plain, 'protocol 11');
-  const older = { ...plain, conditions: ['stale', 'disk-stalled'], recovering: false, servedOp: null };
-  t.same(decodeGuestReport(encodeGuestReport({ ...report, disks: 'outdated' }, 10)), older, 'protocol 10');
   t.same(decodeGuestReport(encodeGuestReport(report)), report);
   t.equal(decodeGuestReport(encodeGuestReport({ ...report, asOf: -1 })), null);
   t.end();

@@ -12,7 +12,7 @@ import t from 'tap';
 import { Bootstrap, bootstrapIdentity } from '../../src/adapters/control/bootstrap.js';
 import { either, encodeHello } from '../../src/adapters/control/hello.js';
 import { dialTls } from '../../src/adapters/control/tls.js';
-import { formats, rangeText, spokenByAll, spokenFrom } from '../../src/lib/formats.js';
+import { formats, rangeText, spokenFrom } from '../../src/lib/formats.js';
 import type { Range } from '../../src/lib/formats.js';
 import type { Hello, Terms } from '../../src/adapters/control/hello.js';
 import { bounds } from '../../src/lib/bounds.js';
@@ -310,10 +310,10 @@ t.test('members whose ranges of versions meet go on with each other', async (t) 
     // What a later version adds comes behind what this one knows.
     const said = unpack(hello({}, versions)) as unknown[];
     socket.write(framed(pack([...said, 'news'])));
-    t.equal(node.bootstrap.spoken, oldest, 'who has not come yet may be old');
+    t.equal(node.bootstrap.versionOf(1), null);
     if (meets) {
       t.ok(await waitUntil(() => node.up.length === 1, soon), rangeText(versions));
-      t.equal(node.bootstrap.spoken, newest);
+      t.equal(node.bootstrap.versionOf(1), versions.newest);
     } else {
       await ended(socket);
       t.match(node.bootstrap.refusals.get(1), { code: 'VERSION_MISMATCH' }, rangeText(versions));
@@ -333,14 +333,6 @@ t.test('who cannot read what the log holds by now is let in no more', async (t) 
     code: 'VERSION_MISMATCH',
     text: `h2 speaks version ${newest - 1}, h1 version ${newest}`,
   });
-});
-
-t.test('a cluster writes what all of its members can read', async (t) => {
-  const range = { oldest: 3, newest: 6 };
-  t.equal(spokenByAll([6, 7], range), 6);
-  t.equal(spokenByAll([6, 4], range), 4);
-  t.equal(spokenByAll([6, null], range), 3);
-  t.equal(spokenByAll([], range), 6);
 });
 
 const strangers: readonly (readonly [name: string, changes: Changes, code: string])[] = [

@@ -10,7 +10,6 @@ import type { Host } from '../../src/hosts/host.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { fetchAll, refuseSilence } from '../../src/operations/replicas.js';
-import { vmTimeline } from '../../src/operations/observe/timeline.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 import t from 'tap';
@@ -76,8 +75,14 @@ void t.test('a configuration from before the address filter does not gain one', 
   t.end();
 });
 
-void t.test('a daemon whose status cannot be understood is named as too old', async (t) => {
-  const old = { node: 'h1', version: '0.1.0', role: 'primary', peers: [] };
+void t.test('a daemon from before the previous release is refused, and 0.4.0 is named', async (t) => {
+  const old = {
+    node: 'h1',
+    version: '0.3.0',
+    formats: { protocol: { oldest: 9, newest: 13 } },
+    role: 'primary',
+    peers: [],
+  };
   const host = {
     ask: (method: string) =>
       method === 'status' ? Promise.resolve(old) : Promise.reject(new FalconError('METHOD_UNKNOWN', method)),
@@ -91,7 +96,8 @@ void t.test('a daemon whose status cannot be understood is named as too old', as
   };
   const rows = await fetchAll(place);
   t.match(rows, [{ node: 'h1', error: { code: 'VERSION_MISMATCH' } }]);
-  t.throws(() => refuseSilence(place, rows), { code: 'VERSION_MISMATCH', message: /falcon down/ });
-  const page = await vmTimeline(place, { node: null, since: null }).next();
-  t.has(page, { journals: 0, unread: [{ node: 'h1', code: 'VERSION_MISMATCH' }] });
+  t.throws(() => refuseSilence(place, rows), {
+    code: 'VERSION_MISMATCH',
+    message: /0\.3\.0; upgrade the cluster to 0\.4\.0 first/,
+  });
 });

@@ -8,6 +8,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { unguarded } from '../../src/engine/vm/guard.js';
 import { unprobed } from '../../src/engine/vm/readiness.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
+import { formats } from '../../src/lib/formats.js';
 import { bootModes } from '../../src/guest/boot-policy.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import type { DataPlane, PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
@@ -107,6 +108,7 @@ class Bench {
     } as unknown as GuestRunner;
     this.engine = new ReplicaEngine(
       {
+        protocols: formats.protocol,
         core: {
           self: 1,
           members: [0, 1, 2],
@@ -158,7 +160,7 @@ class Bench {
         store: { write: () => Promise.resolve() },
         keepSafety: () => Promise.resolve(),
         markLogFsynced: () => Promise.resolve(),
-        protocolOf: () => 0,
+        protocolOf: () => null,
         decided: () => undefined,
         announce: () => undefined,
         keepRecord: () => Promise.resolve(),

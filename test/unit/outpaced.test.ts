@@ -76,7 +76,6 @@ void t.test('a link that has just turned slow is noticed during the first round'
   const peers = [fast, slow].map((node) => ({
     ...plainPeer,
     node,
-    anyLane: true,
     reachable: true,
     running: true,
     upToDate: true,

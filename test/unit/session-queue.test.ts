@@ -63,7 +63,7 @@ void t.test('the newest state is chosen first, and one that was asked in vain la
 
 void t.test('initial syncs run side by side, and leave a lane for output', async (t) => {
   const queue = new SessionQueue(options);
-  const peers = [1, 2, 3].map((node) => ({ ...peer, node, upToDate: false, anyLane: true }));
+  const peers = [1, 2, 3].map((node) => ({ ...peer, node, upToDate: false }));
   const first = queue.next(0, peers, [])!;
   const running = [first, queue.next(0, peers, [first])!];
   t.match(running, [{ reason: 'fill' }, { reason: 'fill' }]);

@@ -7,7 +7,7 @@ import { ShapeChange } from '../../src/engine/vm/shape-change.js';
 import { SharedRecord } from '../../src/engine/members/shared-record.js';
 import type { EngineOptions } from '../../src/engine/types.js';
 import type { RecordEntry } from '../../src/guest/record.js';
-import { mailTags, verdictProtocol } from '../../src/wire/engine-mail.js';
+import { mailTags } from '../../src/wire/engine-mail.js';
 
 const view = 4;
 const [small, large] = [
@@ -24,7 +24,11 @@ t.test(
       sendMail: () => undefined,
     };
     const record = new SharedRecord(
-      { core: { self: 0, members: [0, 1, 2] }, reportIntervalMs: 0 } as unknown as EngineOptions,
+      {
+        core: { self: 0, members: [0, 1, 2] },
+        reportIntervalMs: 0,
+        protocols: { oldest: 1, newest: 1 },
+      } as unknown as EngineOptions,
       {
         plane,
         peers: { connected: new Set() } as unknown as Peers,
@@ -32,7 +36,7 @@ t.test(
         log: () => undefined,
         stopped: () => false,
         latency: { ownMs: 0, slowestMs: 0 },
-        protocolOf: () => verdictProtocol,
+        protocolOf: () => null,
         keepRecord: () => Promise.resolve(),
       },
     );

@@ -86,7 +86,6 @@ class Bench {
         queue: this.queue,
         disks: null,
         imagesHaveRoom: () => true,
-        protocolOf: () => 10,
         describeMachine: () => 'pc',
         wantsPassive: () => false,
         primary: () => 1,

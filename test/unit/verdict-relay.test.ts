@@ -1,9 +1,7 @@
-import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
 import { VerdictRelay } from '../../src/daemon/observe/verdict-relay.js';
 import type { Verdict } from '../../src/guest/verdict.js';
-import { mailTags, relayProtocol, usageProtocol } from '../../src/wire/engine-mail.js';
 import { sampleUsage as usage } from '../support/usage.js';
 
 const member = { node: 'h3', standing: 'faulty', lagMs: 2000, votes: false, neededFor: null } as const;
@@ -12,16 +10,11 @@ const verdict: Verdict<string> = {
   members: [{ ...member, reason: { code: 'LOG_LAGGING', detail: 'its log lags by 2.0 s' } }],
 };
 
-function relayOf(
-  own: Verdict<string> | null,
-  send: (bytes: Uint8Array) => void,
-  protocol = usageProtocol,
-): VerdictRelay {
+function relayOf(own: Verdict<string> | null, send: (bytes: Uint8Array) => void): VerdictRelay {
   return new VerdictRelay({
     own: () => own,
     usage: () => usage,
     primary: () => 0,
-    speaks: () => protocol,
     send: (_peer, bytes) => send(bytes),
   });
 }
@@ -30,12 +23,4 @@ void t.test("a follower gets the primary's whole verdict, and the guest's usage"
   const primary: VerdictRelay = relayOf(verdict, (bytes) => follower.onMail(0, bytes));
   const follower: VerdictRelay = relayOf(null, (bytes) => primary.onMail(1, bytes));
   t.strictSame(await follower.ask(), { verdict, usage });
-});
-
-void t.test('0.2.0 gets only words that it knows', (t) => {
-  const answers: unknown[] = [];
-  const primary = relayOf(verdict, (bytes) => answers.push(unpack(bytes.subarray(1))), relayProtocol);
-  primary.onMail(1, Uint8Array.of(mailTags.verdict, ...pack({ id: 7 })));
-  t.strictSame(answers, [{ id: 7, verdict: { ...verdict, outage: 'stalled', members: [member] } }]);
-  t.end();
 });

@@ -92,9 +92,8 @@ class GuestPort final : private FlowSink {
   void AdmitInput(bool admit) { admit_input_ = admit; }
   // While it is isolated, the guest exchanges no frame with the network, as if its link were down.
   void Isolate(bool isolated);
-  // A member of an older release expects every frame in the log.
+  // A member with another vm.backups expects every frame in the log.
   void RequireLoggedInput(bool required) { log_required_ = required; }
-  void AllowWideWindows(bool allowed) { wide_windows_ = allowed; }
   void HoldInput(bool hold) { input_held_ = hold; }
   // The guest has taken all input up to the start of this view.
   [[nodiscard]] bool CaughtUp() const;
@@ -198,7 +197,7 @@ class GuestPort final : private FlowSink {
   }
   [[nodiscard]] bool WantsMarks() const override { return commit_->WantsMarks(); }
   [[nodiscard]] bool AllowsWideWindows() const override {
-    return wide_windows_ && commit_ != nullptr && !commit_->WantsMarks();
+    return commit_ != nullptr && !commit_->WantsMarks();
   }
   [[nodiscard]] bool RespondsSlowly() const override {
     return commit_ != nullptr && commit_->RespondsSlowly();
@@ -340,7 +339,6 @@ class GuestPort final : private FlowSink {
 
   InputQueue queue_;
   bool log_required_ = false;
-  bool wide_windows_ = false;
   uint64_t unlogged_frames_ = 0;
 
   InputBatch batch_;

@@ -55,8 +55,7 @@ size_t DiskAnswerBytes(const std::vector<DiskPlace>& places) {
 std::unique_ptr<DiskSource> DiskSource::Make(const TransferOptions& options, Aside* aside,
                                              InboxWriter* writer) {
   if (options.disks.empty()) return nullptr;
-  const DiskSession session{options.session, aside,       &options.parts->inbox,
-                            writer,          options.key, options.batches};
+  const DiskSession session{options.session, aside, &options.parts->inbox, writer, options.key};
   return std::make_unique<DiskSource>(session, options.disks);
 }
 

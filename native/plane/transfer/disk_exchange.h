@@ -42,7 +42,6 @@ struct DiskSession {
   const Inbox* inbox = nullptr;
   InboxWriter* writer = nullptr;
   DigestKey key{};
-  bool batches = false;  // as in TransferOptions
 };
 
 // At the start of each question. The pages of the window follow: as a set, or packed.

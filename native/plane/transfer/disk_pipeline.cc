@@ -2,8 +2,7 @@
 //
 // The two sides take turns at the inbox. In each turn the source sends the differing pages that it
 // has packed, and asks for further windows. Until the answer comes it digests those windows itself,
-// and compares the ones that were answered before. A target before protocol 13 takes one question
-// in a turn.
+// and compares the ones that were answered before.
 #include <algorithm>
 #include <cstring>
 #include <iterator>
@@ -40,9 +39,9 @@ Status DiskSource::StepPipeline(int* done) {
 
 void DiskSource::TakeTurn() {
   sent_windows_ = std::exchange(packed_windows_, 0);
-  const size_t most = session_.batches ? kBatchWindows : 1 - sent_windows_;
   // Where much differs, the pages set the pace.
-  while (asked_.size() < most && asked_.size() + answered_.size() < 2 * most && FindNextWindow()) {
+  while (asked_.size() < kBatchWindows && asked_.size() + answered_.size() < 2 * kBatchWindows &&
+         FindNextWindow()) {
     Window& window = asked_.emplace_back();
     window.disk = disk_;
     window.index = static_cast<uint32_t>(window_++);
@@ -54,11 +53,10 @@ void DiskSource::TakeTurn() {
   awaits_answer_ = !questions_.empty();
   if (!awaits_answer_ && answered_.empty()) return EndSweep();
   if (awaits_answer_) {
-    const InboxKind single = asked_.empty() ? InboxKind::kDiskPages : InboxKind::kDiskAsk;
     std::vector<std::byte> questions = std::exchange(questions_, session_.writer->TakeBuffer());
     questions_.clear();
-    session_.writer->Start(session_.session, session_.batches ? InboxKind::kDiskBatch : single,
-                           ++question_, std::move(questions));
+    session_.writer->Start(session_.session, InboxKind::kDiskBatch, ++question_,
+                           std::move(questions));
   }
   const bool is_idle = asked_.empty() && answered_.empty();
   aside_does_ = session_.aside->Do([this] { failure_ = Work(); }, is_idle);
@@ -77,7 +75,7 @@ void DiskSource::AddQuestion(InboxKind kind, const Window& window,
                              std::span<const std::byte> content) {
   const DiskRecord record{window.disk, window.index, static_cast<uint32_t>(adds_),
                           still_ ? 1U : 0U};
-  if (session_.batches) AppendItem(&questions_, kind, sizeof record + content.size());
+  AppendItem(&questions_, kind, sizeof record + content.size());
   Append(&questions_, std::as_bytes(std::span(&record, 1)));
   Append(&questions_, content);
 }
@@ -85,8 +83,8 @@ void DiskSource::AddQuestion(InboxKind kind, const Window& window,
 Status DiskSource::TakeAnswer(std::span<const std::byte> answer) {
   for (Window& window : asked_) {
     InboxKind kind = InboxKind::kDiskAnswer;
-    std::span<const std::byte> digests = answer;
-    if (session_.batches && !TakeItem(&answer, &kind, &digests)) return MisfitDigests();
+    std::span<const std::byte> digests;
+    if (!TakeItem(&answer, &kind, &digests)) return MisfitDigests();
     if (Status s = TakeDigests(digests, &window); !s.ok()) return s;
   }
   progress_.Advance(asked_.size() + sent_windows_);
@@ -131,8 +129,7 @@ Status DiskSource::Work() {
   for (const Window* window : undigested) {
     if (!window->failure.ok()) return window->failure;
   }
-  const size_t most_bytes = session_.batches ? kTurnBytes : 1;
-  for (; !answered_.empty() && questions_.size() < most_bytes; answered_.pop_front()) {
+  for (; !answered_.empty() && questions_.size() < kTurnBytes; answered_.pop_front()) {
     if (Status s = Compare(answered_.front()); !s.ok()) return s;
   }
   return Ok();

@@ -32,7 +32,7 @@ enum class InboxKind : uint32_t {
   kDiskAnswer = 11,  // target: to either
   kPiece = 12,       // target: kDigests begins with these bytes; numbered through the session
   kNextPiece = 13,   // source: that one is taken
-  kDiskBatch = 14,   // source: several of kDiskPages and kDiskAsk, from protocol 13 on
+  kDiskBatch = 14,   // source: several of kDiskPages and kDiskAsk
 };
 
 struct InboxHeader {

@@ -70,8 +70,7 @@ struct TransferOptions {
   SetFormat set_format = SetFormat::kBitmap;  // of sets of memory pages, the same on both sides
   // With kRuns, digests go in pieces, so that the source's inbox does not grow with the memory.
   size_t piece_bytes = 4 << 20;
-  bool batches = false;  // source: the target takes InboxKind::kDiskBatch
-  bool urgent = false;   // source: the VM lacks this backup, so the session uses idle cores
+  bool urgent = false;  // source: the VM lacks this backup, so the session uses idle cores
   size_t ram_bytes = 0;
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;

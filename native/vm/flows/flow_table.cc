@@ -390,7 +390,7 @@ uint16_t FlowEngine::WidenedWindow(const Flow& flow, uint16_t window, Seq behind
 }
 
 // The client may not have more on its way than every replica can hold for its guest. An active
-// backup's guest may lag by another window, and releases before protocol 13 hold 512 KiB.
+// backup's guest may lag by another window.
 uint16_t FlowEngine::WindowForWire(const Flow& flow, uint16_t window) const {
   // Until the guest has answered, its scale is not known.
   const uint8_t scale = flow.GuestScale();

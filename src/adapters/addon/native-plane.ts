@@ -56,7 +56,6 @@ export interface PlaneCommands extends OfView, OfSession {
   };
   admitInput: { admit: boolean };
   isolate: { isolated: boolean };
-  allowWideWindows: { allowed: boolean };
   requireLoggedInput: { required: boolean };
   setGuest: Numbers<'mode' | 'bootOp'>;
   adoptGuest: Numbers<'bootOp' | 'op'>;
@@ -186,9 +185,6 @@ export class NativePlane implements DataPlane {
   admitInput(admit: boolean): void {
     this.command('admitInput', { admit });
   }
-  allowWideWindows(allowed: boolean): void {
-    this.command('allowWideWindows', { allowed });
-  }
 
   requireLoggedInput(required: boolean): void {
     this.command('requireLoggedInput', { required });
@@ -216,14 +212,7 @@ export class NativePlane implements DataPlane {
   }
 
   transferOpen(o: TransferOpen): void {
-    const {
-      lane = 0,
-      mustStage = false,
-      pageRuns = false,
-      batches = false,
-      urgent = false,
-      journal = '',
-    } = o;
+    const { lane = 0, mustStage = false, pageRuns = false, urgent = false, journal = '' } = o;
     const variables = { variablesPath: o.variables?.path ?? '', variablesBytes: o.variables?.bytes ?? 0 };
     const changes = {
       limitsDisks: o.diskChanges !== undefined,
@@ -231,7 +220,7 @@ export class NativePlane implements DataPlane {
     };
     const intentTermNs = (o.intents?.termMs ?? 0) * nsPerMs;
     const disks = o.disks.map((disk, at) => ({ ...disk, intents: o.intents?.paths[at] ?? '', intentTermNs }));
-    const defaults = { lane, mustStage, pageRuns, batches, urgent, journal };
+    const defaults = { lane, mustStage, pageRuns, urgent, journal };
     this.command('transferOpen', { ...o, ...defaults, ...variables, ...changes, disks });
   }
   releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {

@@ -22,10 +22,10 @@ import type { Server as TlsServer, TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
-import { rangeText, spokenByAll } from '../../lib/formats.js';
+import { rangeText } from '../../lib/formats.js';
 import { addressesOf } from '../../paths/pairs.js';
 import type { Path } from '../../paths/pairs.js';
-import { adoptionProtocol, mailTags } from '../../wire/engine-mail.js';
+import { mailTags } from '../../wire/engine-mail.js';
 import { compareVersions, firstVersion } from '../../wire/membership.js';
 import { noRefusals } from './bootstrap-types.js';
 import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
@@ -158,11 +158,10 @@ export class Bootstrap {
     return this.strangers.size;
   }
 
-  /** By the side channel. The message is dropped if the peer has none, or does not read it. */
+  /** By the side channel. The message is dropped if the peer is not connected, or does not read it. */
   send(peer: number, message: Uint8Array): void {
     const link = this.links.get(peer);
-    if (link?.writableLength === 0 && (this.versionOf(peer) ?? 0) >= adoptionProtocol)
-      link.write(framed(message));
+    if (link?.writableLength === 0) link.write(framed(message));
   }
 
   /** The secret that this member dials with. */
@@ -382,7 +381,7 @@ export class Bootstrap {
   private hear(socket: TLSSocket, peer: number, reader: FrameReader, chunk: Buffer): void {
     if (this.links.get(peer) !== socket) return;
     reader.add(chunk);
-    while (reader.excess === null && (this.versionOf(peer) ?? 0) >= adoptionProtocol) {
+    while (reader.excess === null) {
       const message = reader.next();
       if (message === null) return;
       if (message[0] === mailTags.rdmaTest) this.routes.rdma?.onMessage(peer, message);
@@ -419,12 +418,6 @@ export class Bootstrap {
       }),
       standing: indices.map((index) => this.standing.get(index) ?? noConnection),
     };
-  }
-
-  /** The protocol version that this cluster writes: see spokenByAll. */
-  get spoken(): number {
-    const others = [...this.members.keys()].filter((index) => index !== this.options.self.index);
-    return spokenByAll(others.map((index) => this.versionOf(index)));
   }
 
   /** The newest protocol version that a member supports; null: not reported yet. */

@@ -65,10 +65,8 @@ function exchange(path: string, method: string, params: unknown, options: CallOp
   });
 }
 
-export async function fetchStatus(path: string, options: CallOptions = {}): Promise<ReplicaStatus> {
-  // The reply is not validated. An older daemon omits `bootWait`.
-  const status = await callDaemon(path, 'status', {}, options);
-  return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
+export function fetchStatus(path: string, options: CallOptions = {}): Promise<ReplicaStatus> {
+  return callDaemon(path, 'status', {}, options);
 }
 
 /** Whether any process accepts connections on the socket `path`, even if it is busy. */

@@ -4,13 +4,6 @@ import { isHeard, isServing } from './status.js';
 import type { PeerStatus, ReplicaStatus } from './status.js';
 
 export { isRunning } from '../../guest/verdict.js';
-export {
-  deltaBackupProtocol,
-  diskChangeProtocol,
-  machineProtocol,
-  sparePortProtocol,
-  verdictProtocol,
-} from '../../wire/engine-mail.js';
 
 /** Whether the replica has a consistent guest, which may still be booting. */
 export function hasRunningGuest({ guest }: Pick<ReplicaStatus, 'guest'>): boolean {
@@ -18,7 +11,7 @@ export function hasRunningGuest({ guest }: Pick<ReplicaStatus, 'guest'>): boolea
 }
 
 /**
- * The verdict that a primary publishes. A status without one (protocol 10 or older, or a backup whose primary cannot be
+ * The verdict that a primary publishes. A status without one (a backup whose primary cannot be
  * asked) yields an estimate from its peer list.
  */
 export function verdictOf(status: ReplicaStatus): Verdict<string> {
@@ -33,11 +26,6 @@ export function memberIn({ members }: Verdict<string>, node: string): MemberVerd
 /** Its guest is consistent, and at most one checkpoint away from being in sync. */
 export function hasReadyGuest({ standing }: MemberVerdict<string>): boolean {
   return standing === 'in-sync' || standing === 'out-of-sync';
-}
-
-/** It speaks protocol 10 or older: it knows neither `power` nor `reserve`, and learns no membership from the log. */
-export function isLegacy({ power }: ReplicaStatus): boolean {
-  return power === undefined;
 }
 
 function estimate(status: ReplicaStatus): Verdict<string> {

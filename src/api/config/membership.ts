@@ -1,7 +1,7 @@
 /** Converts between the replicated membership (src/wire/membership.ts) and the nodes of a configuration. */
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { compareVersions, firstVersion, membershipProtocol } from '../../wire/membership.js';
+import { compareVersions, firstVersion } from '../../wire/membership.js';
 import type { Member, Membership } from '../../wire/membership.js';
 import { parseConfig } from './config.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
@@ -9,7 +9,6 @@ import type { FormerNode } from './membership-config.js';
 import { cardsOf } from './vm-config.js';
 
 export type { Membership };
-export { membershipProtocol };
 
 type Seated = Pick<ClusterConfig, 'nodes' | 'membership'>;
 

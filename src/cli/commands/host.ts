@@ -11,7 +11,6 @@ import { waitUntil } from '../../lib/time.js';
 import { parseCount, parseMemory, parseSize } from '../../lib/typed-values.js';
 import { bestOf } from '../../operations/create/cpu-choice.js';
 import { reportUnfitVms } from '../../operations/fleet/fleet-cpus.js';
-import { onlyMemoryCounts } from '../../operations/fleet/fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from '../../operations/fleet/fleet.js';
 import type { Command, Options, Output } from '../command.js';
 import { hostTable } from '../fleet-printer.js';
@@ -75,9 +74,7 @@ export const hostAdd: Command = {
     const fleet = openFleet(options);
     const status = await fleetStatus(fleet);
     const { capacity, ...found } = await describeHost(name, options, output);
-    const counted = status.countsNeeds === true && capacity !== undefined;
-    if (!counted && capacity !== undefined) output.say(onlyMemoryCounts);
-    const host = { ...found, ...(counted && { capacity }), name, ...passwordOf(options) };
+    const host = { ...found, ...(capacity && { capacity }), name, ...passwordOf(options) };
     const { zone, cluster, rack, bmc } = {
       ...{ zone: options.needed('zone'), cluster: options.needed('cluster') },
       ...{ rack: options.value('rack') ?? name, bmc: options.value('bmc') },

@@ -12,7 +12,6 @@ import type { Media } from '../../guest/media.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import { machineProtocol } from '../../wire/engine-mail.js';
 import type { Parts } from '../parts.js';
 import { demandDone } from '../state/cluster-record.js';
 import { removeUnusedImages } from '../state/media-files.js';
@@ -127,14 +126,9 @@ export async function probeDevice(
   return { used: (await vm.qemu?.devices.isUsed(device)) ?? null };
 }
 
-/** Errors: NOT_PRIMARY, CHANGE_REFUSED. */
-function viewToChangeIn({ engine, vm, sources }: Parts): number {
+/** Errors: NOT_PRIMARY. */
+function viewToChangeIn({ engine, vm }: Parts): number {
   if (engine.role !== 'primary' || vm.qemu === undefined)
     throw new FalconError('NOT_PRIMARY', 'this node is not the primary of a VM');
-  if (sources().spoken < machineProtocol)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      'a member runs an older release, or has not been seen since the primary started',
-    );
   return engine.core.status.view;
 }

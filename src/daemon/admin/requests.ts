@@ -179,7 +179,7 @@ export async function changeSafety(
     if (missing.length === 0) return false;
     throw new FalconError(
       'CHANGE_REFUSED',
-      `all members must take it, and ${missing.join(', ')} cannot be reached, or runs an older release`,
+      `all members must take it, and ${missing.join(', ')} cannot be reached`,
     );
   };
   await waitUntil(() => Promise.resolve(decided()), {

@@ -32,7 +32,7 @@ export async function endArchiveChains(
     return outcome !== 'busy';
   };
   await waitUntil(commit, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs });
-  // Members before protocol 12 never confirm it, and learn it after their upgrade.
+  // It is committed even if too few members have confirmed it in time.
   if (record.current.schedule?.diskDamageAt !== diskDamageAt) demandDone(outcome, 'CHANGE_REFUSED');
 }
 

@@ -27,7 +27,6 @@ import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import { inEngine, SideJob } from '../../lib/side-job.js';
 import type { Warn } from '../../lib/side-job.js';
-import { scheduleProtocol } from '../../wire/engine-mail.js';
 import { refusedJob, startArchiveJob } from './job.js';
 import type { ArchiveJob, JobOutcome } from './job.js';
 import { OwnerWatch } from './owner-watch.js';
@@ -45,8 +44,6 @@ export interface SchedulerPorts extends Pick<OwnerWatchPorts, 'cluster' | 'machi
   readonly node: string;
   readonly nodeDirectory: string;
   readonly warn: Warn;
-  /** The newest protocol that all members speak. */
-  spoken(): number;
 }
 
 export class ArchiveScheduler {
@@ -302,8 +299,6 @@ export class ArchiveScheduler {
   private async set({ schedule, allowTwin }: AdminParams<'backup-schedule'>): Promise<object> {
     const { engine } = this.ports;
     if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-    if (this.ports.spoken() < scheduleProtocol)
-      throw new FalconError('CHANGE_REFUSED', 'a member runs an older release, or has not been heard from');
     const { view } = engine.core.status;
     const before = engine.vm.record.current.schedule;
     const tenure = allowTwin ? null : tenureWith(schedule, this.tenure);

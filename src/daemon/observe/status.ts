@@ -64,7 +64,6 @@ export interface StatusSources {
   readonly disks: DiskNotes | null;
   /** performance.now() at the start. */
   readonly startedAt: number;
-  readonly spoken: number;
   readonly refused: Refusals;
   readonly refusals: ReadonlyMap<number, Refusal>;
   /** As they are now: hosts may have been replaced. */
@@ -118,8 +117,8 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     ...(engine.vm.blockedPort !== null && { blockedPort: engine.vm.blockedPort }),
     version,
     qemuVersion: guest?.qemuVersion ?? null,
-    formats: { ...formats, protocol: spokenFrom(engine.protocolNeeded) },
-    spoken: sources.spoken,
+    formats: { ...formats, protocol: spokenFrom(engine.vm.record.protocol) },
+    spoken: engine.vm.record.protocol,
     cluster: config.cluster,
     role: engine.role === 'backup' && !node.vm ? 'witness' : engine.role,
     view: engine.core.status.view,

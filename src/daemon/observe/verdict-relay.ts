@@ -8,14 +8,13 @@ import type { Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { guestUsageSchema } from '../../lib/guest-usage.js';
 import type { GuestUsage } from '../../lib/guest-usage.js';
-import { mailTags, memberFaults, relayProtocol, usageProtocol } from '../../wire/engine-mail.js';
+import { mailTags, memberFaults } from '../../wire/engine-mail.js';
 
 export interface RelayPorts {
   /** null: this replica does not lead. */
   own(): Verdict<string> | null;
   usage(): GuestUsage | null;
   primary(): NodeId | null;
-  speaks(peer: NodeId): number;
   send(peer: NodeId, bytes: Uint8Array): void;
 }
 
@@ -55,7 +54,7 @@ const verdictSchema = z.object({
   ),
 });
 
-/** Without `verdict` it is a question. `knows`: the reasons and outages that the asker can read. */
+/** Without `verdict` it is a question. `knows`: the reasons and outages that the asker can read, which protocol 14 expects. */
 const mailSchema = z.object({
   id: z.int(),
   knows: z.array(z.string()).optional(),
@@ -63,30 +62,6 @@ const mailSchema = z.object({
   usage: guestUsageSchema.optional(),
 });
 type Mail = z.infer<typeof mailSchema>;
-
-/** 0.2.0 does not announce which codes it knows, and drops a verdict with one of these. */
-const newerWords = [
-  'LOG_LAGGING',
-  'CHECKPOINT_OVERDUE',
-  'CHECKPOINT_UNLOADABLE',
-  'blocked',
-  'disconnected',
-  'ADOPTION_BLOCKED',
-  'TPM_LOST',
-  'MACHINE_DIFFERS',
-];
-
-function toldTo({ knows }: Mail, verdict: Verdict<string> | null): Verdict<string> | null {
-  if (verdict === null) return null;
-  const isKnown = (word: string): boolean => knows?.includes(word) ?? !newerWords.includes(word);
-  return {
-    ...verdict,
-    outage: verdict.outage === null || isKnown(verdict.outage) ? verdict.outage : 'stalled',
-    members: verdict.members.map(({ reason, ...member }) =>
-      reason !== undefined && isKnown(reason.code) ? { ...member, reason } : member,
-    ),
-  };
-}
 
 export class VerdictRelay {
   private readonly ports: RelayPorts;
@@ -100,8 +75,7 @@ export class VerdictRelay {
   /** Nothing is cached, so a verdict is never older than its question. */
   ask(): Promise<Relayed> {
     const [own, primary] = [this.ports.own(), this.ports.primary()];
-    if (own !== null || primary === null || this.ports.speaks(primary) < relayProtocol)
-      return Promise.resolve(relayed(own, this.ports.usage()));
+    if (own !== null || primary === null) return Promise.resolve(relayed(own, this.ports.usage()));
     const id = ++this.lastId;
     return new Promise((resolve) => {
       const end = (answer: Relayed): void => {
@@ -119,11 +93,8 @@ export class VerdictRelay {
     const mail = decode(bytes);
     if (mail === null) return;
     const { ports } = this;
-    if (mail.verdict === undefined) {
-      const usage = ports.speaks(from) >= usageProtocol ? ports.usage() : null;
-      this.send(from, { id: mail.id, ...relayed(toldTo(mail, ports.own()), usage) });
-    } else if (from === ports.primary())
-      this.waiting.get(mail.id)?.(relayed(mail.verdict, mail.usage ?? null));
+    if (mail.verdict === undefined) this.send(from, { id: mail.id, ...relayed(ports.own(), ports.usage()) });
+    else if (from === ports.primary()) this.waiting.get(mail.id)?.(relayed(mail.verdict, mail.usage ?? null));
   }
 
   private send(peer: NodeId, mail: Pick<Mail, 'id' | 'knows'> & Partial<Relayed>): void {

@@ -20,7 +20,6 @@ export interface ScrubPorts {
   readonly files: ScrubFiles;
   readonly disks: () => readonly DiskPlace[];
   readonly nameOf: (node: NodeId) => string;
-  readonly speaks: (peer: NodeId) => number;
   /** The data plane's clock. */
   readonly now: () => Milliseconds;
   /** In ms since 1970. */

@@ -8,7 +8,7 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import { inEngine } from '../../lib/side-job.js';
-import { scrubProtocol } from '../../wire/engine-mail.js';
+import { hasScrub } from '../../wire/previous-protocol.js';
 import { noteComparison, noteDisksEqual } from '../archive/chains.js';
 import { Comparison } from './comparison.js';
 import { ScrubLink } from './link.js';
@@ -57,21 +57,21 @@ export class Scrub {
 
   /** On the primary: those of `members` that cannot take part now. */
   unready(members: readonly NodeId[]): NodeId[] {
-    const { engine, self, speaks } = this.ports;
+    const { engine, self } = this.ports;
     const verdict = engine.vm.verdict();
     const isReady = (node: NodeId): boolean => {
       const standing = verdict?.members.find((one) => one.node === node)?.standing;
-      return (standing === 'in-sync' || standing === 'out-of-sync') && speaks(node) >= scrubProtocol;
+      return standing === 'in-sync' || standing === 'out-of-sync';
     };
     return members.filter((node) => (node === self ? verdict?.serving !== true : !isReady(node)));
   }
 
   /** Begins a pass at full speed, in place of any other, and returns its number. Errors: VERIFY_REFUSED. */
   request(backups: readonly NodeId[]): number {
-    const { self, nameOf, speaks } = this.ports;
+    const { self, nameOf, engine } = this.ports;
     if (backups.includes(self)) throw new FalconError('VERIFY_REFUSED', `${nameOf(self)} is the primary`);
-    const older = backups.filter((node) => speaks(node) < scrubProtocol).map(nameOf);
-    if (older.length > 0) throw new FalconError('VERIFY_REFUSED', `${listed(older)} must be upgraded first`);
+    if (!hasScrub(engine.vm.record.protocol))
+      throw new FalconError('VERIFY_REFUSED', 'all members must be upgraded first');
     const { number } = this.begin([self, ...backups], true);
     this.link.interrupt();
     this.wake();
@@ -136,11 +136,10 @@ export class Scrub {
   }
 
   private publish(state: ScrubState): void {
-    const { self, engine, speaks } = this.ports;
+    const { self, engine } = this.ports;
     this.store.set(state);
     for (const peer of this.servers)
-      if (peer !== self && speaks(peer) >= scrubProtocol && engine.vm.roster.isReachable(peer))
-        this.link.send(peer, { type: 'state', state });
+      if (peer !== self && engine.vm.roster.isReachable(peer)) this.link.send(peer, { type: 'state', state });
   }
 
   /** A server that was away would continue an old pass once it leads. */
@@ -166,7 +165,8 @@ export class Scrub {
   private async step(run: number): Promise<boolean> {
     const { engine, self, now } = this.ports;
     const { generations } = engine.vm.admin;
-    if (engine.role !== 'primary' || generations === null) return false;
+    if (engine.role !== 'primary' || generations === null || !hasScrub(engine.vm.record.protocol))
+      return false;
     this.informServers();
     const pass = this.runningPass();
     if (pass === null) return false;

@@ -4,6 +4,7 @@ import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { idOf } from '../../api/config/membership.js';
 import type { EngineOptions } from '../../engine/types.js';
 import { bounds } from '../../lib/bounds.js';
+import { formats } from '../../lib/formats.js';
 import { guardOptions } from '../observe/watch.js';
 
 /** The options that follow from the configuration alone, and not from what the replica has stored. */
@@ -18,6 +19,7 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
   const origin = vm.kind === 'qemu' ? idOf(config, vm.domain?.origin) : -1;
   return {
     ...(origin >= 0 && { firstHost: origin }),
+    protocols: formats.protocol,
     boot: {
       mode: config.firstBoot,
       expendable: config.fleet,

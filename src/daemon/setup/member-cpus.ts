@@ -63,7 +63,7 @@ export class MemberCpus {
     this.isStopped = true;
   }
 
-  /** `report` is null for a witness, and for an older release, which is trusted as it was before. */
+  /** `report` is null for a witness. */
   met(peer: number, report: CpuReport | null): void {
     this.peers.set(peer, report);
     this.judged.delete(peer);

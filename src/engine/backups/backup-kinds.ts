@@ -4,7 +4,7 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupModePolicy, defaultBackupPolicy } from '../../backups/mode.js';
-import type { BackupMode, BackupObstacle, CanaryState } from '../../backups/mode.js';
+import type { BackupMode, CanaryState } from '../../backups/mode.js';
 import type { Backup } from '../../backups/backup.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { bounds } from '../../lib/bounds.js';
@@ -65,9 +65,9 @@ export class BackupKinds {
    * Whether the peer should be passive. A reserved member must be active: `falcon backup` is saving its
    * disks, and QEMU's snapshot would miss the writes of the checkpoint stream.
    */
-  wantsPassive({ node, reserved, anyLane }: PeerFacts): boolean {
+  wantsPassive({ node, reserved }: PeerFacts): boolean {
     const passive = this.policy.triesCanary ? node !== this.canary : this.mode.mode === 'passive';
-    return passive && anyLane && !reserved;
+    return passive && !reserved;
   }
 
   /** Whether a difference is repaired. That of a trial's first backup ends the trial instead. */
@@ -92,7 +92,7 @@ export class BackupKinds {
       diskMiB: this.ports.queue.generations?.writes ?? 0,
       unsettled: joins || this.toSwitch(peers) !== undefined,
       canary: this.canaryState(peers, wanted),
-      obstacle: obstacleOf(progress, peers),
+      obstacle: progress.stream.supported ? null : 'unsupported',
     });
     this.primaryChoseActive = this.policy.choseActive;
     const { mode, reason } = this.mode;
@@ -146,9 +146,4 @@ export class BackupKinds {
       reachable && upToDate && !reserved && blocked !== true && !this.ports.transfer.isFailing(node);
     return peers.find((peer) => usable(peer) && (peer.passive ?? false) !== this.wantsPassive(peer))?.node;
   }
-}
-
-function obstacleOf({ stream }: PlaneProgress, peers: readonly PeerFacts[]): BackupObstacle | null {
-  if (!stream.supported) return 'unsupported';
-  return peers.some(({ reachable, anyLane }) => reachable && !anyLane) ? 'older-member' : null;
 }

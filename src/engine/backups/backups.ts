@@ -22,7 +22,7 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
-import { noGuest, readinessProtocol, verdictProtocol, wideWindowProtocol } from '../../wire/engine-mail.js';
+import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -37,11 +37,8 @@ import type { Voters } from '../vm/voters.js';
 import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'protocolOf' | 'cpuMismatch' | 'turnBoard'> {
-  readonly plane: Pick<
-    DataPlane,
-    'allowWideWindows' | 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'
-  >;
+export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'cpuMismatch' | 'turnBoard'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'>;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'recentlyActive'>;
   readonly transfer: Pick<
@@ -91,7 +88,6 @@ export class Backups {
   /** Bit mask of the members that followed this primary at the last tick. */
   private following = 0;
   private logRequired = false;
-  private hasWideWindows = false;
   /** For each member, whether its last report showed that it expects all input in the log. */
   private readonly expectsLog = new Map<NodeId, boolean>();
   /**
@@ -128,7 +124,6 @@ export class Backups {
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     const wanted = backupsWanted(core.members.length);
     this.logInputFor(hosts);
-    this.sizeWindowsFor(hosts);
     if (leads) this.kinds.measure(now, progress, peers, wanted);
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const hasSuccessor = survey.members.some(isInSync);
@@ -222,12 +217,6 @@ export class Backups {
     return isFree && this.kinds.staysActive(peer) ? this.ports.transfer.repairs.grantTo(peer.node) : 0;
   }
 
-  private sizeWindowsFor(hosts: readonly RankedMember[]): void {
-    const wide = hosts.every(({ node }) => this.ports.protocolOf(node) >= wideWindowProtocol);
-    if (wide !== this.hasWideWindows) this.ports.plane.allowWideWindows(wide);
-    this.hasWideWindows = wide;
-  }
-
   private carryOut(effect: BackupsEffect): void {
     const { plane, transfer, roster, log } = this.ports;
     switch (effect.type) {
@@ -284,17 +273,11 @@ export class Backups {
     return availabilityOf({ ...peer, running: peer.running || phase === 'applying' }, facts);
   }
 
-  /**
-   * Returns the members whose disks hold every flushed write that they acknowledge. Older releases are
-   * excluded: as passive backups they acknowledge a checkpoint before it is on their disks.
-   */
+  /** Returns the members whose disks hold every flushed write that they acknowledge. */
   private durable(peers: readonly PeerFacts[]): NodeId[] {
     const { holdsAllOutput, core } = this.options;
     if (!this.ports.hasDisks || !holdsAllOutput || !this.ports.isDurable()) return [];
-    return [
-      core.self,
-      ...peers.map(({ node }) => node).filter((node) => this.ports.protocolOf(node) >= readinessProtocol),
-    ];
+    return [core.self, ...peers.map(({ node }) => node)];
   }
 
   /**
@@ -385,7 +368,6 @@ export class Backups {
       responsive:
         isInSync(member) && !conditions.includes('passive') && !conditions.includes('owes-response'),
       queued: this.queuing(member, survey, progress),
-      anyLane: this.ports.protocolOf(node) >= verdictProtocol,
     };
   }
 }

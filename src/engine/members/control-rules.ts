@@ -1,6 +1,6 @@
 /**
  * The three values of control state (replicated-value.ts): how each merges, and its formats in control
- * messages and in the log. All releases since protocol 10 read these formats.
+ * messages and in the log.
  */
 import { pack } from 'msgpackr';
 

@@ -8,7 +8,6 @@ import { RoundTrip } from '../../consensus/round-trip.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
-import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Activity } from '../activity.js';
@@ -16,7 +15,7 @@ import type { Load } from '../load-detector.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
-export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'protocolOf'> {
+export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log'> {
   readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
   readonly peers: Pick<Peers, 'connected' | 'reports'>;
   /** The lease and the election timeouts of the safety settings, before they are lengthened. */
@@ -148,11 +147,7 @@ export class Detection {
 
   private measure(now: Milliseconds, leaseEndsAt: Milliseconds | null): void {
     const leaseMs = this.ports.grantedLeaseMs();
-    // A member with an older release grants no longer lease, so the heartbeat's time cannot be derived.
-    const known =
-      leaseEndsAt !== null &&
-      [...this.ports.peers.connected].every((peer) => this.ports.protocolOf(peer) >= readinessProtocol);
-    const sentAt = known ? leaseEndsAt - this.adaptiveLease.stretch * leaseMs : null;
+    const sentAt = leaseEndsAt === null ? null : leaseEndsAt - this.adaptiveLease.stretch * leaseMs;
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 

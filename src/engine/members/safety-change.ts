@@ -4,7 +4,7 @@
  * step to any other member. The primary completes the change once all members have reported it, or aborts it
  * after a timeout.
  */
-import { applied, forces, ledBy, sameSafety, versionFor } from '../../consensus/safety.js';
+import { applied, forces, ledBy, sameSafety } from '../../consensus/safety.js';
 import type { Durability, Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -19,8 +19,7 @@ import type { Peers } from './peers.js';
 import { ReplicatedValue } from './replicated-value.js';
 import type { ValuePorts } from './replicated-value.js';
 
-export interface SafetyPorts
-  extends ValuePorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced' | 'protocolOf'> {
+export interface SafetyPorts extends ValuePorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;
   readonly peers: Pick<Peers, 'connected' | 'reaches'>;
   readonly latency: FsyncTimes;
@@ -75,17 +74,13 @@ export class SafetyChange {
 
   /**
    * Proposes a change of the safety settings, on the primary. Returns the members that prevent it, because
-   * they are unreachable, have not reported or are too old. Empty: the change has been proposed, or is
+   * they are unreachable or have not reported. Empty: the change has been proposed, or is
    * already in force.
    */
   ask(to: Safety): readonly NodeId[] {
     const { count, inForce: from } = this.state;
-    const version = versionFor(from, to);
     const missing = this.others.filter(
-      (member) =>
-        !this.ports.peers.reaches(member) ||
-        !this.value.reports.has(member) ||
-        this.ports.protocolOf(member) < version,
+      (member) => !this.ports.peers.reaches(member) || !this.value.reports.has(member),
     );
     if (missing.length === 0 && !sameSafety(from, to))
       this.propose({ step: 'announce', count: count + 1, from, to });

@@ -3,18 +3,17 @@
  * is a log entry. A member stores and applies the change before it reports it to the others. The change is
  * complete once a majority has reported it.
  *
- * The entries have the kind `safety`. Members of protocol 10 skip such entries if they cannot decode them.
+ * The entries have the kind `safety`.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { majorityOf } from '../../guest/protection.js';
 import { covers, emptyRecord } from '../../guest/record.js';
-import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.js';
+import type { ClusterRecord, RecordEntry } from '../../guest/record.js';
 import type { ScheduleOrder } from '../../guest/schedule.js';
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import { changeTimeoutMs } from '../deadlines.js';
 import type { FsyncTimes } from '../deadlines.js';
@@ -35,8 +34,6 @@ export interface RecordPorts
 interface Change {
   readonly part: ClusterRecord;
   readonly view: View;
-  /** Members with an older protocol that count as having the change. The caller is responsible for them. */
-  readonly vouched: readonly NodeId[];
   readonly until: Milliseconds;
   readonly resolve: (outcome: ChangeOutcome) => void;
 }
@@ -71,6 +68,11 @@ export class SharedRecord {
     return this.value.known;
   }
 
+  /** The protocol that all members speak, whether or not they are reachable. */
+  get protocol(): number {
+    return Math.max(this.current.protocol ?? 0, this.options.protocols.oldest);
+  }
+
   get isOnMajority(): boolean {
     const { members, self } = this.options.core;
     const { known, stored } = this.value;
@@ -82,11 +84,11 @@ export class SharedRecord {
   /**
    * Commits a change to the cluster record. Called on the primary of `view`. Only one change runs at a time.
    */
-  commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
+  commit(part: Partial<ClusterRecord>, view: View): Promise<ChangeOutcome> {
     if (this.change !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
       const until = this.ports.clock.now() + changeTimeoutMs(bounds.recordChangeMs, this.ports.latency);
-      this.change = { part: { ...emptyRecord, ...part }, view, vouched, until, resolve };
+      this.change = { part: { ...emptyRecord, ...part }, view, until, resolve };
       this.value.retrySoon();
     });
   }
@@ -95,11 +97,6 @@ export class SharedRecord {
   propose(entry: Partial<RecordEntry>): void {
     const record = { ...emptyRecord, ...entry };
     this.ports.plane.propose(entryKinds.safety, encodeControlEntry({ type: 'record', record }));
-  }
-
-  /** Records a host replacement that a primary of protocol 10 has made outside the log. */
-  adopt(host: MemberHost): void {
-    this.value.learn({ ...emptyRecord, hosts: [host] });
   }
 
   /**
@@ -116,7 +113,7 @@ export class SharedRecord {
   }
 
   isStoredByMajority(part: Partial<ClusterRecord>): boolean {
-    return this.isShared({ part: { ...emptyRecord, ...part }, vouched: [] });
+    return this.isShared({ ...emptyRecord, ...part });
   }
 
   onEntry(entry: RecordEntry): void {
@@ -136,12 +133,13 @@ export class SharedRecord {
   tick(now: Milliseconds, leads: View | null): void {
     const { change } = this;
     if (change !== null) {
-      if (this.isShared(change)) this.end('done');
+      if (this.isShared(change.part)) this.end('done');
       else if (leads !== change.view) this.end('deposed');
       else if (now >= change.until) this.end('timeout');
     }
     if (!this.value.isRetryDue(now, this.options.reportIntervalMs)) return;
     if (this.change !== null && !covers(this.current, this.change.part)) this.propose(this.change.part);
+    if (leads !== null) this.raiseProtocol();
     this.value.store();
     this.resend();
   }
@@ -159,22 +157,30 @@ export class SharedRecord {
     this.end('deposed');
   }
 
+  /** Learners count too, because they may become voters at any moment. */
+  private raiseProtocol(): void {
+    const { core, protocols } = this.options;
+    if (this.protocol >= protocols.newest) return;
+    const others = [...core.members, ...(core.learners ?? [])].filter((node) => node !== core.self);
+    const protocol = Math.min(protocols.newest, ...others.map((node) => this.ports.protocolOf(node) ?? 0));
+    if (protocol > this.protocol) this.propose({ protocol });
+  }
+
   private resend(): void {
     this.value.resend((peer) => this.lags(peer));
   }
 
   private lags(peer: NodeId): boolean {
-    return this.ports.protocolOf(peer) >= verdictProtocol && !this.value.isConfirmedBy(peer);
+    return !this.value.isConfirmedBy(peer);
   }
 
   /**
    * Whether a majority, including this member, has stored `part`. A member that `part` replaces does not
    * count.
    */
-  private isShared({ part, vouched }: Pick<Change, 'part' | 'vouched'>): boolean {
+  private isShared(part: ClusterRecord): boolean {
     const { members, self } = this.options.core;
-    const has = (node: NodeId): boolean =>
-      node === self || vouched.includes(node) || this.value.isConfirmedBy(node, part);
+    const has = (node: NodeId): boolean => node === self || this.value.isConfirmedBy(node, part);
     const counted = members.filter((node) => has(node) && !part.hosts.some((host) => host.node === node));
     return covers(this.value.stored, part) && counted.length >= majorityOf(members.length);
   }

@@ -27,7 +27,6 @@ import type {
 } from '../../transfer/types.js';
 import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
-import { diskBatchProtocol, largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
 import type { SessionKind } from '../../wire/session-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
@@ -96,17 +95,16 @@ export class SessionDriver implements SessionContext {
       ramBytes,
       baseOf: (peer) => queue.bases.get(peer) ?? 0,
       changedSince: (peer) => queue.changedSince(peer),
-      lineageFor: (peer) =>
-        ports.protocolOf(peer) >= verdictProtocol ? (queue.generations?.lineage ?? null) : null,
+      lineageFor: () => queue.generations?.lineage ?? null,
       streamFor: (peer) => ({ passive: ports.wantsPassive(peer), epochs: plane.progress().stream.lineage }),
       disks: () => ({ sizes: sizesOf(guest), lineage: queue.generations?.lineage ?? [] }),
     });
     const target = new TransferTarget(options.core, {
       machine,
       ramBytes,
-      guest: (peer) =>
-        this.exclusive !== null || this.find('last-sync', 'target') ? 'busy' : this.target.guestFor(peer),
-      reserving: (peer) => guest?.reserving === true && ports.protocolOf(peer) >= largeGuestProtocol,
+      guest: () =>
+        this.exclusive !== null || this.find('last-sync', 'target') ? 'busy' : this.target.guestFor(),
+      reserving: () => guest?.reserving === true,
       lastSyncBase: (peer, offer) => (this.active ? null : (this.lastSync?.baseFor(peer, offer) ?? null)),
     });
     this.cores = { source, target };
@@ -390,8 +388,7 @@ export class SessionDriver implements SessionContext {
       beside: '',
       based: false,
       verify: false,
-      pageRuns: this.ports.protocolOf(peer) >= largeGuestProtocol,
-      batches: this.ports.protocolOf(peer) >= diskBatchProtocol,
+      pageRuns: true,
       intents: disks?.intents,
       ...fields,
     });

@@ -15,7 +15,6 @@ import type { RankedMember } from '../../guest/rank.js';
 import { impairmentOf, impairments } from '../../health/faults.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from '../vm/boots.js';
 import type { DiskRecord } from '../vm/disk-record.js';
@@ -38,7 +37,7 @@ interface Run {
   proposedAt: Milliseconds | null;
 }
 
-export interface LastSyncPorts extends Pick<EnginePorts, 'log' | 'protocolOf'> {
+export interface LastSyncPorts extends Pick<EnginePorts, 'log'> {
   readonly plane: Pick<DataPlane, 'propose'>;
   readonly disks: Pick<DiskRecord, 'servesIn'>;
   readonly keeper: Pick<GuestKeeper, 'state'>;
@@ -128,11 +127,7 @@ export class LastSync {
       .filter(({ node, witness, report }) => {
         if (witness || report === null || progress.acked[node] === null) return false;
         const usable = report.disks === 'whole' || report.phase === 'applying';
-        return (
-          usable &&
-          this.ports.protocolOf(node) >= readinessProtocol &&
-          impairmentOf(report) < impairments.blocked
-        );
+        return usable && impairmentOf(report) < impairments.blocked;
       })
       .sort((a, b) => isBootable(b) - isBootable(a));
   }

@@ -6,11 +6,10 @@ import type { NodeId } from '../../consensus/types.js';
 import { messageOf } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { RepairEvent } from '../../ports/stream.js';
-import { repairProtocol } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { SessionPorts } from './session-context.js';
 
-export interface RepairPorts extends Pick<SessionPorts, 'plane' | 'keeper' | 'queue' | 'protocolOf' | 'log'> {
+export interface RepairPorts extends Pick<SessionPorts, 'plane' | 'keeper' | 'queue' | 'log'> {
   readonly disks: Pick<NonNullable<SessionPorts['disks']>, 'content'> | null;
   /** What the two sides of a resync must have in common. */
   machine(): string | null;
@@ -60,9 +59,9 @@ export class Repairs {
   }
 
   private baseWith(peer: NodeId): Op {
-    const { plane, queue, protocolOf } = this.ports;
+    const { plane, queue } = this.ports;
     const base = queue.bases.get(peer) ?? 0;
-    if (base === 0 || protocolOf(peer) < repairProtocol || this.ports.isBusyWith(peer)) return 0;
+    if (base === 0 || this.ports.isBusyWith(peer)) return 0;
     if (!plane.progress().stream.supported) return 0;
     return this.machines.get(peer) === this.ports.machine() ? base : 0;
   }

@@ -7,7 +7,6 @@ import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { TargetStatus } from '../../transfer/resync-target.js';
 import type { Answer, EffectOf, OpenStep, ResyncTargetStep, TargetSetting } from '../../transfer/types.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
 import { viewOfSession } from '../../wire/transfer-messages.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
@@ -119,16 +118,14 @@ export class ResyncTargetSteps {
     if (!this.kept && this.hadRoom) this.ports.disks?.stagingFailed(noRoom.test(why));
   }
 
-  guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
+  guestFor(): ReturnType<TargetSetting['guest']> {
     const { keeper } = this.ports;
     if (this.passive.activating || this.driver.repairs.isPausing || this.stalled) return 'busy';
     switch (keeper.state.phase) {
       case 'quarantined':
         return 'frozen';
       case 'running':
-        // A primary with a newer release knows that this member is reserved for planned work, and offers only
-        // resyncs that cannot wait.
-        return keeper.has('reserved') && this.ports.protocolOf(source) < verdictProtocol ? 'busy' : 'live';
+        return 'live';
       case 'absent':
       case 'adopted':
         return 'none';

@@ -14,7 +14,7 @@ import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PauseTurns } from './pause-turns.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
-export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'protocolOf' | 'log' | 'activity'> {
+export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'activity'> {
   readonly plane: Pick<
     DataPlane,
     Extract<keyof DataPlane, `transfer${string}`> | 'repairRefuse' | 'progress' | 'sendMail' | 'streamDrop'

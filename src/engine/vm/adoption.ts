@@ -2,7 +2,7 @@
  * Marks the primary's guest as having the newest state, and lets a marked guest that has outlived its daemon
  * continue. A guest that cannot be adopted yet is kept. The rules are in src/guest/adoption.ts.
  */
-import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { Milliseconds } from '../../consensus/types.js';
 import { isUnprovable, whyObsolete } from '../../guest/adoption.js';
 import type { RecoveredFacts } from '../../guest/adoption.js';
 import type { BootableSet } from '../../guest/bootable-set.js';
@@ -14,7 +14,6 @@ import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../../ports/data-plane.js';
 import type { AdoptionOutcome, GuestCallbacks, GuestMark } from '../../ports/guest.js';
-import { adoptionProtocol } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from '../members/peers.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
@@ -23,7 +22,7 @@ import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 
-export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'protocolOf'> {
+export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log'> {
   readonly plane: Pick<DataPlane, 'propose'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'mark' | 'runs' | 'has' | 'send' | 'end' | 'callbacks'>;
   readonly queue: Pick<GuestQueue, 'enqueue'>;
@@ -115,13 +114,11 @@ export class Adoption {
     const { keeper, disks, guest, bootable } = this.ports;
     const { state, mark } = keeper;
     const servedView = this.options.holdsAllOutput ? 0 : (disks?.note.servedView ?? 0);
-    // A member with an older release serves without an entry in the log.
     if (servedView > (mark?.view ?? Infinity)) return keeper.end({ cause: 'stale', view: servedView });
     if (state.phase !== 'adopted' || !state.attached) return;
     const paused = this.proposed.view === facts.view ? null : (guest?.survival?.pausedFiles() ?? null);
     if (paused !== null) disks?.checkUnedited(paused);
     if (!this.hasConsistentDisks) return keeper.end({ cause: 'disks-changed' });
-    if (this.mayServeUnclaimed) return this.block('a member with an older release may have served since');
     this.blocker = null;
     keeper.send({ type: 'leads', view: facts.view });
     const { members } = bootable();
@@ -137,32 +134,13 @@ export class Adoption {
    */
   serve(facts: LeadingFacts, caughtUp: boolean): boolean {
     const { keeper } = this.ports;
-    const { holdsAllOutput, core } = this.options;
+    const { holdsAllOutput } = this.options;
     const { view } = facts;
     if (keeper.has('passive')) return false;
-    if (this.mayServeUnclaimed) {
-      keeper.send({ type: 'served', view: Infinity });
-      return true;
-    }
-    const others = core.members.filter((id) => id !== core.self);
-    const mayMark = holdsAllOutput || keeper.mark !== null || this.allKnowClaims(others);
-    if (caughtUp && mayMark && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
+    if (caughtUp && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
     if (holdsAllOutput || this.servedView === view) return true;
     if (caughtUp && keeper.runs) this.propose(facts, { count: countOnClaim });
     return false;
-  }
-
-  /**
-   * Whether guests may serve without a log entry that announces it. If output is not held, a member with an
-   * older release serves without any entry, so a guest's adoption mark does not prove that it has the newest
-   * state.
-   */
-  private get mayServeUnclaimed(): boolean {
-    return !this.options.holdsAllOutput && !this.allKnowClaims([...this.ports.peers.connected]);
-  }
-
-  private allKnowClaims(members: readonly NodeId[]): boolean {
-    return members.every((member) => this.ports.protocolOf(member) >= adoptionProtocol);
   }
 
   private get hasConsistentDisks(): boolean {

@@ -21,7 +21,7 @@ import { isRunning } from '../../guest/verdict.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
-import { compareVersions, hasChanged, membershipProtocol } from '../../wire/membership.js';
+import { compareVersions } from '../../wire/membership.js';
 import type { Membership } from '../../wire/membership.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from './boots.js';
@@ -37,7 +37,7 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 /** `refused`: the change was not proposed. */
 export type MemberOutcome = ChangeOutcome | { readonly refused: string };
 
-export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'protocolOf'> {
+export interface MemberChangesPorts extends Pick<EnginePorts, 'clock'> {
   readonly membership: Pick<SharedMembership, 'current' | 'seats' | 'stored' | 'propose'>;
   readonly latency: FsyncTimes;
   readonly peers: Pick<Peers, 'reports' | 'reaches' | 'isActiveSince'>;
@@ -148,7 +148,7 @@ export class MemberChanges {
     }
     const change = this.request?.change ?? this.promotion(facts);
     if (change === null) return;
-    const refused = refusalOf(current, self, change) ?? this.olderMember(change);
+    const refused = refusalOf(current, self, change);
     if (refused !== null) return this.end({ refused });
     const made = isMade(current, change);
     const obstacle = made ? null : this.obstacle(change, facts);
@@ -196,22 +196,6 @@ export class MemberChanges {
   private couldVote(node: NodeId, { acked }: PlaneProgress): boolean {
     const { peers, roster } = this.ports;
     return acked[node] !== null && roster.isReachable(node) && peers.reports.get(node)?.recovering === false;
-  }
-
-  /**
-   * Returns a refusal if a member runs an older release. That matters only for the first change, because the
-   * handshake refuses older releases afterwards.
-   */
-  private olderMember(change: MemberChange): string | null {
-    const { current } = this.ports.membership;
-    if (hasChanged(current)) return null;
-    const older = current.members.find(
-      ({ id, name }) =>
-        id !== this.options.core.self &&
-        !(change.type === 'remove' && change.name === name) &&
-        this.ports.protocolOf(id) < membershipProtocol,
-    );
-    return older === undefined ? null : `${older.name} runs an older release, or has not been reachable`;
   }
 
   /** Returns what the change must wait for; null: nothing. */

@@ -2,24 +2,23 @@
  * Handles resets, power-offs and shutdowns. The primary turns each into a log entry that halts the VM, which
  * stops the guests of all members.
  */
-import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { Milliseconds } from '../../consensus/types.js';
 import { decideDisruption } from '../../guest/disruptions.js';
 import type { DisruptionRecord, PowerReason, RecordDisruption } from '../../guest/disruptions.js';
 import { desiredIn } from '../../guest/record.js';
 import type { PowerOrder } from '../../guest/record.js';
 import type { DesiredState, HaltCause } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { Boots, LeadingFacts } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
-import { inSyncOf, stayingInSync } from './roster.js';
+import { stayingInSync } from './roster.js';
 import type { Roster } from './roster.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'protocolOf'> {
+export interface PowerPorts extends Pick<EnginePorts, 'announce'> {
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'runs' | 'has' | 'send'>;
   readonly queue: Pick<GuestQueue, 'enqueue'>;
   readonly roster: Pick<Roster, 'holders' | 'isReachable'>;
@@ -91,18 +90,11 @@ export class Power {
     view: View,
     by: 'operator' | 'host-shutdown' = 'operator',
   ): Promise<ChangeOutcome> {
-    const { record, roster } = this.ports;
+    const { record } = this.ports;
     if (desired === 'down' && this.desired(view) === 'stopped') return Promise.resolve('done');
-    // Members with an older release have no desired state to store, so they count as having stored it.
-    const isOlder = (node: NodeId): boolean =>
-      roster.isReachable(node) && this.ports.protocolOf(node) < verdictProtocol;
     // The guest may still act on an earlier press.
     const pressed = by === 'host-shutdown' || (desired === 'running' && this.isPressRecorded);
-    return record.commit(
-      { power: this.next(view, desired, graceMs, pressed) },
-      view,
-      this.options.core.members.filter(isOlder),
-    );
+    return record.commit({ power: this.next(view, desired, graceMs, pressed) }, view);
   }
 
   /** Orders a restart, on the primary. A reset overrides a reboot in progress, but not the reverse. */
@@ -171,8 +163,6 @@ export class Power {
     if (this.hasUnrecordedPress) return this.propose(facts, { power: this.next(view, 'running', 0, true) });
     if (history.pressedBootOp !== 0 && this.isPressRecorded)
       keeper.send({ type: 'power-button', unrecorded: false });
-    if (this.mustHaltStaleGuests(facts))
-      return this.cut(facts, 'reset', { cause: 'no-guest', inSync: inSyncOf(facts.survey.members) });
     if (!guestIsVm && state.phase !== 'booting') return;
     if (restart === 'reset') this.cut(facts, 'reset', { cause: 'order', order: 'reset' });
     else if (restart === 'reboot') this.reboot(facts);
@@ -188,16 +178,6 @@ export class Power {
   private get isPressRecorded(): boolean {
     const { record, keeper } = this.ports;
     return record.current.power.pressedBootOp === keeper.history.bootOp;
-  }
-
-  /** A member of protocol 10 boots only when no guest at all is left, and would otherwise hand leadership back. */
-  private mustHaltStaleGuests({ survey: { succession, members, own } }: LeadingFacts): boolean {
-    return (
-      succession.type === 'boot' &&
-      succession.node !== own.node &&
-      this.ports.protocolOf(succession.node) < verdictProtocol &&
-      members.some(({ rank }) => rank === 'stale')
-    );
   }
 
   private restartIn({ now, view }: LeadingFacts): RestartOrder['how'] | null {

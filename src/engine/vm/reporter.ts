@@ -10,9 +10,8 @@ import type { Op } from '../../wire/viewstamp.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
-import type { EnginePorts } from '../types.js';
 
-export interface ReporterPorts extends Pick<EnginePorts, 'protocolOf'> {
+export interface ReporterPorts {
   readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary'>;
   readonly roster: Pick<Roster, 'holders' | 'report'>;
@@ -72,7 +71,7 @@ export class Reporter {
 
   private send(report: GuestReport): void {
     const { peers, plane } = this.ports;
-    for (const peer of peers.connected)
-      plane.sendMail(peer, encodeGuestReport(report, this.ports.protocolOf(peer)));
+    const message = encodeGuestReport(report);
+    for (const peer of peers.connected) plane.sendMail(peer, message);
   }
 }

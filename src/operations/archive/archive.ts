@@ -7,7 +7,6 @@ import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
-import { deltaBackupProtocol, verdictProtocol } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -136,8 +135,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
   if (ssh !== null && to.kind === 'stream')
     throw new FalconError('HOST_WRONG', `${node} does not run on this machine`);
   if (ssh !== null && to.kind === 'file' && !to.download) {
-    const { formats } = await place.host(node).installed();
-    const more = formats.protocol.newest >= verdictProtocol ? [asIs] : [];
+    const more = [asIs];
     if (job.rate !== null) more.push('--rate', `${job.rate}M`);
     output.say(`the images are written on ${ssh}`);
     return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
@@ -161,11 +159,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
     // Before the sync, which would spoil another backup's snapshot.
     if (local !== null && (lock = lockArchive(local.source)) === null) throw busy(node);
     const send: SendArchive = (...args) => current(() => (local?.send ?? sendThere)(...args));
-    await deliver(
-      job,
-      { send, sendsDeltas: await sendsDeltas(job, local === null ? node : null) },
-      interrupt,
-    );
+    await deliver(job, { send, sendsDeltas: sendsDeltas(job, local === null) }, interrupt);
     return exitCodes.ok;
   } finally {
     lock?.release();
@@ -178,11 +172,9 @@ async function* inputLines(base: Base | null, digests?: AsyncIterable<ChunkDiges
   for await (const answer of digests ?? []) yield `${JSON.stringify(digestsAsJson(answer))}\n`;
 }
 
-/** They pay only where the stream crosses a network. `remote`: the replica that is read, unless it is on this machine. */
-async function sendsDeltas({ place, to }: Job, remote: string | null): Promise<boolean> {
-  if (to.kind !== 'repository') return false;
-  if (remote === null) return (to.target.ssh ?? to.target.host ?? null) !== null;
-  return (await place.host(remote).installed()).formats.protocol.newest >= deltaBackupProtocol;
+/** They pay only where the stream crosses a network. `isRemote`: the replica that is read is on another machine. */
+function sendsDeltas({ to }: Job, isRemote: boolean): boolean {
+  return to.kind === 'repository' && (isRemote || (to.target.ssh ?? to.target.host ?? null) !== null);
 }
 
 /** What is wrong with the destination shows before anything is read. */

@@ -58,11 +58,10 @@ export async function placeByCpu(
   return chosen;
 }
 
-/** null: too few hosts remain, or the manager is of an older release and cannot leave any out. */
+/** null: too few hosts remain. */
 async function placeWithout(place: Place, except: readonly string[]): Promise<readonly string[] | null> {
   try {
-    const chosen = await place(except);
-    return chosen.some((name) => except.includes(name)) ? null : chosen;
+    return await place(except);
   } catch (error) {
     if (asFalconError(error).code === 'CHANGE_REFUSED') return null;
     throw error;

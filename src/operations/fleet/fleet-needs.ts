@@ -15,9 +15,6 @@ export interface VmSize {
 /** Any replica may become primary, which holds so many checkpoints' worth (docs/concepts/backup-modes.md). */
 const stagedCheckpoints = 3.5;
 
-export const onlyMemoryCounts =
-  'warning: a member of the manager is unreachable or runs an earlier release, so placement counts only memory for this';
-
 export function needsOf(size: VmSize, replicas: number, log: ClusterConfig['log']): Needs {
   const replicated = replicas > 1;
   return {

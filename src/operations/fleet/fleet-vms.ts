@@ -21,7 +21,7 @@ import { waitUntil } from '../../lib/time.js';
 import { createCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
 import { placeByCpu } from './fleet-cpus.js';
-import { needsOf, onlyMemoryCounts } from './fleet-needs.js';
+import { needsOf } from './fleet-needs.js';
 import type { VmSize } from './fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from './fleet.js';
 import type { Output } from '../output.js';
@@ -55,10 +55,10 @@ export async function addVm(
   { name, spread, source }: AddVmParams,
   output: Output,
 ): Promise<number> {
-  const { hosts, vms, countsNeeds = false } = await fleetStatus(fleet);
+  const { hosts, vms } = await fleetStatus(fleet);
   const counted = ({ memoryMiB, needs }: Demand): Demand => ({
     memoryMiB,
-    ...(countsNeeds && needs && { needs }),
+    ...(needs && { needs }),
   });
   const refuse = (known: FleetVm | undefined): void => {
     if (known !== undefined) throw new FalconError('CHANGE_REFUSED', `there is a VM ${known.name} already`);
@@ -76,7 +76,6 @@ export async function addVm(
   const take = async ({ demand, ...found }: FoundVm, place: OpenCluster | null): Promise<number> => {
     refuse(vms.find((vm) => vm.cluster === found.cluster));
     await lookAfter(fleet, { name, spread, ...found, ...counted(demand) }, place);
-    if (!countsNeeds && demand.needs !== undefined) output.say(onlyMemoryCounts);
     if (source.kind === 'running')
       await warnIfNoSpare(
         name,

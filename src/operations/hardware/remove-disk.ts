@@ -1,25 +1,20 @@
 /** `falcon disk remove`: detaches a disk at the VM's next boot. Its images stay where they are on every host. */
-import { diskChangeProtocol } from '../../api/admin/protection.js';
 import { parseConfig } from '../../api/config/config.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { diskPlaces } from '../../api/directory/cluster.js';
 import { qemuVmOf, withoutDrives } from '../../api/directory/vm-shape.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { slotsOf } from '../../lib/hardware.js';
 import type { Hardware } from '../../lib/hardware.js';
-import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
-import { answered, fetchElected, primaryOf } from '../replicas.js';
 import { reshapeVm } from './reshape.js';
 import type { ShapeEdit } from './shape-edits.js';
 
 /** Errors: USAGE, CHANGE_REFUSED, those of reshapeVm. */
 export async function removeDiskAtBoot(directory: string, name: string, output: Output): Promise<void> {
-  await requireRelease(await openWhereItIs(directory, output));
   let images: string[] = [];
   const edit: ShapeEdit = (place) => {
     images = place.config.nodes.flatMap((node) =>
@@ -30,20 +25,6 @@ export async function removeDiskAtBoot(directory: string, name: string, output: 
   await reshapeVm(directory, edit, output);
   output.out(`the data of ${name} is kept until you delete it, after that boot:`);
   for (const image of images) output.out(`  ${image}`);
-}
-
-/** An older member would keep the disk's device, or refuse its new configuration. Errors: CHANGE_REFUSED. */
-async function requireRelease(cluster: OpenCluster): Promise<void> {
-  const rows = await fetchElected(cluster);
-  const protocols = [primaryOf(rows)?.spoken ?? diskChangeProtocol];
-  if (answered(rows).length === 0)
-    for (const { node } of rows)
-      protocols.push((await cluster.host(node).installed()).formats.protocol.newest);
-  if (Math.min(...protocols) < diskChangeProtocol)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      'a member runs an older release, or has not been seen since the primary started',
-    );
 }
 
 export function removeDisk(name: string): ShapeEdit {

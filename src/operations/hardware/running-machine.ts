@@ -1,5 +1,5 @@
 /** What the commands that change a running VM have in common: who takes part, and waiting for them. */
-import { machineProtocol, memberIn, verdictOf } from '../../api/admin/protection.js';
+import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -25,11 +25,6 @@ export async function findParticipants(cluster: OpenCluster): Promise<Participan
   refuseSilence(cluster, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('CHANGE_REFUSED', 'no primary is reachable to commit it');
-  if (primary.spoken < machineProtocol)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      'a member runs an older release, or has not been seen since the primary started',
-    );
   const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);
   const hidden = absent.filter((node) => memberIn(verdictOf(primary), node).standing !== 'unreachable');
   if (hidden.length > 0)

@@ -19,7 +19,7 @@ export interface RestartOrder {
 
 /**
  * Resolves when the next boot has begun. A reboot never cuts the power.
- * Errors: USAGE, DAEMON_UNREACHABLE, GUEST_WRONG_STATE, REBOOT_TIMEOUT, METHOD_UNKNOWN from an older release.
+ * Errors: USAGE, DAEMON_UNREACHABLE, GUEST_WRONG_STATE, REBOOT_TIMEOUT.
  */
 export async function restartVm(place: OpenCluster, order: RestartOrder, output: Output): Promise<void> {
   const { how, timeoutMs } = order;

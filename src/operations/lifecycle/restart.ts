@@ -15,7 +15,7 @@ import { monotonicMs } from '../../lib/time.js';
 import { letGo } from './leaving.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
+import { answered, fetchAll, primaryOf, refuseOlder, refuseSilence } from '../replicas.js';
 import { faultsText } from '../observe/survival.js';
 import { isOutdated, refuseStranger } from '../versions.js';
 import { waitForReplica } from './waiting.js';
@@ -38,6 +38,7 @@ export async function restartCluster(
   const cluster = await openWhereItIs(directory, output);
   if (only !== null) nodeNamed(cluster.config, only);
   const rows = await fetchAll(cluster);
+  refuseOlder(rows);
   refuseSilence(cluster, rows);
   const running = answered(rows).filter(({ node }) => only === null || node === only);
   if (running.length === 0) throw new FalconError('DAEMON_UNREACHABLE', `${only} does not answer`);

@@ -2,7 +2,7 @@
 import type { Latencies } from '../../api/admin/latencies.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 
-/** Errors: those of Host.ask; METHOD_UNKNOWN from an older release. */
+/** Errors: those of Host.ask. */
 export function readLatencies(cluster: OpenCluster, node: string): Promise<Latencies> {
   return cluster.host(node).ask('latencies', {});
 }

@@ -5,7 +5,7 @@ import { refuseElsewhere } from '../../api/host/claim.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { EventRecord } from '../../api/admin/events.js';
 import type { FleetEvent } from '../../api/admin/fleet.js';
-import { hasMachines, statusOf } from '../../hosts/open-cluster.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
@@ -73,8 +73,6 @@ async function eventsOf(cluster: OpenCluster, node: string, from?: string): Prom
     return await host.ask('events', { from });
   } catch (error) {
     if (asFalconError(error).code === 'HOST_UNREACHABLE') throw error;
-    // A daemon of an unsupported release keeps no journal: its status fails with VERSION_MISMATCH.
-    if (asFalconError(error).code === 'METHOD_UNKNOWN') await statusOf(cluster, node);
     // A copy of a running cluster's directory has outdated journals.
     if (!hasMachines(cluster)) refuseElsewhere(cluster);
     return host.journal().catch(() => Promise.reject(asFalconError(error)));

@@ -301,7 +301,7 @@ t.test('a VM on three machines', skip, async (t) => {
     );
     t.match(falcon('restart'), { status: 3, err: /VERSION_MISMATCH.*0.9.0.*Install a release in between/ });
     t.same(versions(), installed);
-    // The log has changed the durability, which an earlier release would not understand.
+    // The cluster's protocol has risen beyond the previous release's.
     const earlier = { oldest: formats.protocol.oldest, newest: formats.protocol.oldest };
     install('h1', '0.0.9', { protocol: earlier, storage: { oldest: storage, newest: storage } }, true);
     t.match(falcon('restart'), { status: 3, err: /VERSION_MISMATCH.*0.0.9, which speaks version/ });

@@ -1,32 +1,24 @@
-/** A cluster of each release is upgraded host by host, with a disk and under load, and then gets passive backups. */
+/** A cluster of the previous release is upgraded host by host, with a disk and under load, and then gets passive backups. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 
+import { formats } from '../../../src/lib/formats.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { redisCli, withPassive } from '../../support/passive.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
-import { withProtection } from '../../support/steps/bed.js';
 
 const timeout = 1_800_000;
 t.setTimeout(2 * timeout);
 
-const current = 14;
-const releases = [
-  { revision: '47f5b79', protocol: 10, backups: 'active', output: 'compared' },
-  { revision: '12e4283', protocol: 11, backups: 'auto', output: 'compared' },
-  { revision: '12e4283', protocol: 11, backups: 'active', output: 'synchronised' },
-  { revision: '9d7e5292', protocol: 12, backups: 'auto', output: 'compared' },
-  { revision: 'bd1e95e8', protocol: 12, backups: 'auto', output: 'compared' },
-  { revision: '50746f43', protocol: 13, backups: 'auto', output: 'compared' },
-  { revision: '50746f43', protocol: 13, backups: 'active', output: 'compared' },
-];
+const revision = '21290e8b';
+const { oldest: protocol, newest: current } = formats.protocol;
 
-for (const { revision, protocol, backups, output } of releases) {
+for (const backups of ['auto', 'active']) {
   void t.test(
-    `a rolling upgrade from ${revision} with ${backups} backups and ${output} output loses no write and no connection`,
+    `a rolling upgrade from ${revision} with ${backups} backups loses no write and no connection`,
     { skip: whyNoNamespaces() ?? false, timeout },
     async (t) => {
       const checkout = execFileSync(join(repositoryRoot, 'cluster/build/released'), [revision], {
@@ -43,8 +35,7 @@ for (const { revision, protocol, backups, output } of releases) {
         'tcp',
         '--lan',
         'learn',
-        ...(output === 'synchronised' ? ['--release', output] : []),
-        ...(protocol > 10 && backups === 'active' ? ['--backups', backups] : []),
+        ...(backups === 'active' ? ['--backups', backups] : []),
       );
       t.match(await released('up', cluster.directory), { status: 0 });
       const client = await cluster.client(81);
@@ -72,20 +63,24 @@ for (const { revision, protocol, backups, output } of releases) {
       await step('transfer-leader', '--to', first);
       await step('sync', '--node', second);
       await step('transfer-leader', '--to', oldest);
-      if (protocol >= 12 && backups === 'auto') await withPassive(cluster, 2);
+      if (backups === 'auto') await withPassive(cluster, 2);
       await step('restart', '--node', second);
+      t.not(
+        (await falcon('verify', cluster.directory, '--disks')).status,
+        0,
+        'no scrub before all are upgraded',
+      );
       await step('restart', '--node', oldest);
       t.same(await protocols(), [current, current, current]);
-      t.match((await cluster.primary()).backups, { setting: backups });
+      t.match(await cluster.primary(), { spoken: current, backups: { setting: backups } });
+      await step('verify', '--disks');
 
-      // With synchronised output, passive backups need a cold start.
-      const getsPassive = output === 'compared';
-      if (getsPassive && backups !== 'auto') {
+      if (backups !== 'auto') {
         cluster.configure(({ vm }) => ({ vm: { ...vm, backups: 'auto' } }));
         await step('reload', '--restart');
       }
       await redisCli(cluster, '-r', '300', 'TIME');
-      const primary = await (getsPassive ? withPassive(cluster, 2) : withProtection(cluster));
+      const primary = await withPassive(cluster, 2);
       cluster.signalHost(primary, 'SIGKILL');
       await cluster.primary(primary.view);
       await expectServed(t, client);

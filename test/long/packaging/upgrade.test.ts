@@ -1,4 +1,4 @@
-/** Two servers and a witness that run the package of 0.3.0 are upgraded under a client, and then use what is new. */
+/** Two servers and a witness that run the package of 0.4.0 are upgraded under a client, and then use what is new. */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -22,10 +22,10 @@ const build = (checkout: string, script: string, ...args: string[]): string =>
   execFileSync(join(checkout, script), args, { encoding: 'utf8' }).trim();
 
 void t.test(
-  'an upgrade from the package of 0.3.0',
+  'an upgrade from the package of 0.4.0',
   { skip: whyNoMachines() ?? false, timeout },
   async (t) => {
-    const released = build(repositoryRoot, 'cluster/build/released', '50746f43');
+    const released = build(repositoryRoot, 'cluster/build/released', '21290e8b');
     const deb = build(repositoryRoot, 'cluster/package/build', '--for-tests');
     const machines = await Machines.start({
       names,
@@ -39,7 +39,7 @@ void t.test(
     const hosts = '--host root@h1 --host root@h2 --witness root@h3 --bridge br0';
     falcon('init', `${hosts} --address ${address}/24 --disk 128M --accelerator tcg`);
     falcon('up');
-    t.match(replicas(), Array(3).fill({ version: /^0\.3\.0/, spoken: 13 }));
+    t.match(replicas(), Array(3).fill({ spoken: formats.protocol.oldest }));
     const client = await RemoteClient.start({
       netns: machines.operator,
       host: address,
@@ -63,7 +63,7 @@ void t.test(
       await expectProtected();
     }
     t.match(falcon('restart', '--outdated'), /all replicas run what is installed/);
-    t.match(replicas(), Array(3).fill({ version: /^(?!0\.3\.0)/, spoken: formats.protocol.newest }));
+    t.match(replicas(), Array(3).fill({ spoken: formats.protocol.newest }));
 
     falcon('snapshot', 'after-upgrade');
     t.match(falcon('points list'), 'after-upgrade');

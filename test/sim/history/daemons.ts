@@ -107,7 +107,7 @@ export class Daemons {
       recorder: { record: (event: unknown) => event } as unknown as SchedulerPorts['recorder'],
       ...{ cluster: engine.site.cluster, machine: machineIdentity(qemuVmOf(host.place.config)) },
       ...{ directory: host.directory, node: host.name, nodeDirectory: host.nodeDirectory },
-      ...{ notify: () => undefined, warn: quiet.say, spoken: () => formats.protocol.newest },
+      ...{ notify: () => undefined, warn: quiet.say },
     });
   }
 }
