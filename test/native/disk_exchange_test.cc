@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 
@@ -130,8 +130,7 @@ struct Pair {
 
   falcon::Status Open(bool keep) {
     source = std::make_unique<DiskSource>(
-        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key},
-        Places("source", false));
+        DiskSession{7, &aside, &inboxes[0], writers[0].get(), key}, Places("source", false));
     target = std::make_unique<DiskTarget>(
         DiskSession{7, &aside, &inboxes[1], writers[1].get(), key}, Places("target", keep));
     target->Since(std::make_shared<PageSet>(Guest(target_changed)), kRamPages);

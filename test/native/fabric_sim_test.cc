@@ -4,8 +4,8 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
 #include "fabric_conformance.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

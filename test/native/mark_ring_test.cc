@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

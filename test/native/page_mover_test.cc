@@ -15,11 +15,11 @@
 
 #include "check.h"
 #include "fabric/shm.h"
-#include "fabric/sim.h"
 #include "fabric_tcp_bed.h"
 #include "os/clock.h"
 #include "os/random.h"
 #include "pages/guest_memory.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

@@ -6,10 +6,10 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
-#include "log/sim_storage.h"
 #include "os/clock.h"
 #include "plane/data_plane.h"
+#include "sim/native/sim_fabric.h"
+#include "sim/native/sim_storage.h"
 #include "vm/rings/vm_rings.h"
 
 namespace falcon::test {

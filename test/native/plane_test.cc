@@ -10,12 +10,12 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
-#include "log/sim_storage.h"
 #include "os/check.h"
 #include "plane/data_plane.h"
 #include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
+#include "sim/native/sim_fabric.h"
+#include "sim/native/sim_storage.h"
 #include "vm/rings/vm_rings.h"
 
 namespace {

@@ -13,12 +13,12 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
 #include "os/check.h"
 #include "plane/data_plane.h"
 #include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
 #include "session_pair.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

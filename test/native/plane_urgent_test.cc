@@ -5,11 +5,11 @@
 #include <vector>
 
 #include "check.h"
-#include "fabric/sim.h"
 #include "os/check.h"
 #include "os/crc32c.h"
 #include "plane/data_plane.h"
 #include "plane_pair.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

@@ -15,9 +15,9 @@
 #include "check.h"
 #include "fabric/shared_copy.h"
 #include "fabric/shm.h"
-#include "fabric/sim.h"
 #include "os/clock.h"
 #include "os/crc32c.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

@@ -10,12 +10,12 @@
 
 #include "check.h"
 #include "fabric/link_window.h"
-#include "fabric/sim.h"
 #include "os/clock.h"
 #include "pages/disk_image.h"
 #include "pages/guest_memory.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/transfer_parts.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

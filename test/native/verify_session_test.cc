@@ -9,11 +9,11 @@
 
 #include "check.h"
 #include "environment.h"
-#include "fabric/sim.h"
 #include "os/clock.h"
 #include "pages/guest_memory.h"
 #include "plane/transfer/transfer_parts.h"
 #include "plane/transfer/verify.h"
+#include "sim/native/sim_fabric.h"
 
 namespace {
 

@@ -15,8 +15,8 @@
 #include "check.h"
 #include "log/entry.h"
 #include "log/segment.h"
-#include "log/sim_storage.h"
 #include "log/wal.h"
+#include "sim/native/sim_storage.h"
 
 namespace falcon::test {
 

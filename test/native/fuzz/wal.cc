@@ -4,8 +4,8 @@
 
 #include "fuzz/sealed_entries.h"
 #include "log/segment.h"
-#include "log/sim_storage.h"
 #include "os/crc32c.h"
+#include "sim/native/sim_storage.h"
 
 namespace falcon::fuzz {
 namespace {

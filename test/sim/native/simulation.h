@@ -12,12 +12,12 @@
 #include <string>
 #include <vector>
 
-#include "fabric/sim.h"
-#include "log/sim_storage.h"
 #include "plane/data_plane.h"
 #include "sim/native/sim_clients.h"
+#include "sim/native/sim_fabric.h"
 #include "sim/native/sim_guest.h"
 #include "sim/native/sim_sockets.h"
+#include "sim/native/sim_storage.h"
 #include "vm/rings/vm_rings.h"
 
 namespace falcon::addon {

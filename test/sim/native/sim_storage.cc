@@ -1,4 +1,4 @@
-#include "log/sim_storage.h"
+#include "sim/native/sim_storage.h"
 
 #include <algorithm>
 #include <cerrno>

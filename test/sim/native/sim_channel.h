@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "fabric/sim.h"
+#include "sim/native/sim_fabric.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "fabric/sim.h"
+#include "sim/native/sim_fabric.h"
 
 #include <algorithm>
 #include <cstring>
@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "fabric/grant.h"
-#include "fabric/sim_channel.h"
 #include "os/check.h"
+#include "sim/native/sim_channel.h"
 
 namespace falcon {
 
