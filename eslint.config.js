@@ -8,6 +8,17 @@ const browserOnlyGlobals = [...new Set(dom.match(/(?<=^declare (?:var|const|func
   (name) => !(name in globalThis),
 );
 
+/** Forbids `selector` as, and within, the pattern of tap's loose assertions. */
+function inPattern(selector, message, assertions = 'match|resolveMatch|has|hasStrict') {
+  const pattern = `CallExpression[callee.object.name='t'][callee.property.name=/^(${assertions})$/] > .arguments:nth-child(2)`;
+  const parts = ':matches(ObjectExpression, ArrayExpression)';
+  return [
+    `${pattern}:matches(${selector})`,
+    `${pattern}${parts} :matches(Property, ArrayExpression) > ${selector}`,
+    `${pattern}${parts} > ${selector}`,
+  ].map((one) => ({ selector: one, message }));
+}
+
 export default tseslint.config(
   { ignores: ['dist/', 'build/', 'node_modules/', '.tap/'] },
   {
@@ -31,6 +42,12 @@ export default tseslint.config(
         'error',
         { selector: 'ExportDefaultDeclaration', message: 'Exports have names.' },
         { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
+        ...inPattern('ArrayExpression[elements.length=0]', '[] matches any array. Use { length: 0 }.'),
+        ...inPattern(
+          'Literal:matches([value=/^PROTECTED/], [regex.pattern=/^PROTECTED/])',
+          'That matches UNPROTECTED too. Anchor a regular expression.',
+          'match|resolveMatch',
+        ),
       ],
     },
   },

@@ -126,7 +126,7 @@ void t.test('netdev_del lets falcond go without ending QEMU', { skip }, async (t
   t.ok(await peer.attached());
   await machine.execute('netdev_del', { id: 'n0' });
   await until('falcond sees QEMU go', async () => !(await peer.attached()));
-  t.match(await machine.execute('query-falcon'), { attached: false, ports: [] });
+  t.match(await machine.execute('query-falcon'), { attached: false, ports: { length: 0 } });
   t.match(await machine.execute('query-status'), { status: 'running' });
 });
 

@@ -17,7 +17,7 @@ for (const header of ['vnet_hdr=off', 'vnet_hdr=on']) {
     const machine = await lab.startMachine(`tap,id=n0,ifname=${TAP},script=no,downscript=no,${header}`);
     const nic = await E1000.start(machine, 8);
     t.notOk(await network.attached());
-    t.match(await machine.execute('query-falcon'), { attached: false, ports: [] });
+    t.match(await machine.execute('query-falcon'), { attached: false, ports: { length: 0 } });
 
     const frames: Buffer[] = [];
     const receive = async (count: number): Promise<void> => {

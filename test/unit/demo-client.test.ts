@@ -70,7 +70,7 @@ for (const depth of [1, 8]) {
     await writeSome(client);
     await client.verify();
     const tally = client.tally();
-    t.match(tally, { wrong: 0, lost: 0, alive: true, trouble: [] });
+    t.match(tally, { wrong: 0, lost: 0, alive: true, trouble: { length: 0 } });
     t.ok(tally.acked > 10);
     t.ok(tally.readBack >= tally.acked);
   });

@@ -36,7 +36,7 @@ t.test('it is read-only by default, and a signal stops it cleanly', async (t) =>
   t.strictSame(overview.parse(body), body);
   t.match(body, {
     writable: false,
-    vms: [{ id, name: 'db', primary: 'h1', health: { state: 'PROTECTED' } }],
+    vms: [{ id, name: 'db', primary: 'h1', health: { state: /^PROTECTED$/ } }],
   });
   t.match(await callApi(ui, `/vms/${id}/transfer-leader`, { to: 'h2' }), { status: 403 });
   ui.child.kill('SIGINT');

@@ -52,7 +52,7 @@ t.test('guests of 2 GiB', tooSmall === null ? {} : { skip: tooSmall }, async (t)
   t.ok(after.acked > before.acked);
   t.match(after, { wrong: 0, alive: true });
   await client.say('rest', answerMs);
-  t.match(await client.say('verify', answerMs), { wrong: 0, lost: 0, alive: true, trouble: [] });
+  t.match(await client.say('verify', answerMs), { wrong: 0, lost: 0, alive: true, trouble: { length: 0 } });
   t.match(await cluster.down(), { status: 0 });
   t.same(cluster.leftovers(), []);
 });

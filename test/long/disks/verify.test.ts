@@ -197,7 +197,7 @@ t.test('guests are compared', cannot === null ? {} : { skip: cannot }, async (t)
 
   await t.test('everything is there', async (t) => {
     await client.say('rest', answerMs);
-    t.match(await client.say('verify', answerMs), { wrong: 0, lost: 0, alive: true, trouble: [] });
+    t.match(await client.say('verify', answerMs), { wrong: 0, lost: 0, alive: true, trouble: { length: 0 } });
     t.match(await cluster.down(), { status: 0 });
     t.same(cluster.leftovers(), []);
   });

@@ -68,5 +68,5 @@ void t.test('the default guest', { skip: whyNoNamespaces() ?? false, timeout }, 
   t.same(await redirections(), before, 'and they are back');
   t.equal(await domain.xml('next'), definition);
 
-  t.match(await shop.under(onTerminal('y')), { status: 0, out: /PROTECTED: the VM tolerates 1 replica/ });
+  t.match(await shop.under(onTerminal('y')), { status: 0, out: /\bPROTECTED: the VM tolerates 1 replica/ });
 });

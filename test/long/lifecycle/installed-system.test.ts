@@ -19,7 +19,7 @@ t.test('a database outlives its hosts', cannot === null ? {} : { skip: cannot },
   const { status, out, err } = await runLong(join(repositoryRoot, 'cluster/demo/run'), [], env, limitMs);
   t.equal(status, 0, err.slice(-2000));
   const report = JSON.parse(out.trimEnd().split('\n').at(-1) ?? '') as Record<string, unknown>;
-  t.match(report, { ok: true, wrong: 0, broken: 0, sessions: 1, trouble: [] });
+  t.match(report, { ok: true, wrong: 0, broken: 0, sessions: 1, trouble: { length: 0 } });
   t.ok((report['replies'] as number) > 50, `${report['replies'] as number} rows`);
   t.comment(out);
 });

@@ -69,6 +69,6 @@ void t.test('protect gives up port isolation only by name, or after an answer', 
   t.match(await shop.protect(['--check', '--drop', 'isolation']), { status: 0 });
   t.match(answer('no\n'), { stdout: /would lose the port isolation[^]*nothing was changed/ });
   t.notOk(existsSync(shop.host.cluster));
-  t.match(answer('drop\n'), { status: 0, stdout: /PROTECTED/ });
+  t.match(answer('drop\n'), { status: 0, stdout: /\bPROTECTED/ });
   t.ok(await shop.counts(), 'the connection has survived');
 });

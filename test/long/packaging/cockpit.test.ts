@@ -183,7 +183,7 @@ await t.test('Falcon in Cockpit', { skip: whyNoMachines() ?? false, timeout }, a
     const agree = async (): Promise<boolean> =>
       isDeepStrictEqual(await story(witness.falcon), await story(falcon));
     t.ok(await waitUntil(agree, patiently), 'the witness tells the same story');
-    t.match(await story(witness.falcon), ['PROTECTED', /^Serving on h/]);
+    t.match(await story(witness.falcon), [/^PROTECTED$/, /^Serving on h/]);
     await picture(witness.page, 'witness');
     await witness.page.close();
 
