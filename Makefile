@@ -50,17 +50,17 @@ images: ## build the patched QEMU and the guest image
 	@$(PREPARE) images $(RUNTIME)
 
 check: ## format, lint, types, layers, links and the protocol's model
-	@$(PREPARE) typescript cluster/packages test/native/packages cluster/build/check-packages test/model/packages
-	@cluster/build/check
+	@$(PREPARE) typescript cluster/packages test/native/packages tools/lint/packages test/model/packages
+	@tools/lint/check
 
 format: ## rewrite all sources in the project's format
-	@$(PREPARE) cluster/build/check-packages
+	@$(PREPARE) tools/lint/packages
 	@npx --no-install prettier --log-level warn --write .
 	@find native test/native test/sim/native -not -path 'native/qemu/*' \( -name '*.h' -o -name '*.cc' -o -name '*.c' \) -print0 | xargs -0 -r clang-format -i --style=file:native/.clang-format
 
 reference: ## regenerate docs/reference from the source
 	@$(PREPARE) typescript
-	@node dist/cluster/reference/generate.js
+	@node dist/tools/reference/generate.js
 
 test-fast: ## the tests that need no guest and no root
 	@$(PREPARE) $(FOR_FAST_TESTS)
@@ -76,10 +76,10 @@ test-deployment: ## run README's deployment on three packaged hosts, which are c
 
 test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu|intel, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is one of:" $$(basename -a test/long/*/) >&2; exit 2; }
-	@$(PREPARE) $(FOR_TESTS) $(if $(filter qemu intel simulator network,$(LONG_AREA)),,package) test/long/packages cluster/intel/packages cluster/qemu/spice-packages
+	@$(PREPARE) $(FOR_TESTS) $(if $(filter qemu intel simulator network,$(LONG_AREA)),,package) test/long/packages test/intel/packages cluster/qemu/spice-packages
 	@[[ $$LONG_AREA =~ ^(qemu|intel|simulator|network)$$ ]] || test/machines/root "$$(cluster/package/build)" >/dev/null
 	@if [[ $${LONG_AREA:-qemu} =~ ^(qemu|intel)$$ ]]; then for series in 7.2 10.0; do cluster/qemu/build --series $$series >/dev/null; done; fi
-	@if [[ $${LONG_AREA:-intel} == intel ]]; then cluster/intel/run --prepare; fi
+	@if [[ $${LONG_AREA:-intel} == intel ]]; then test/intel/run --prepare; fi
 	@cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} "long$${LONG_AREA:+/$$LONG_AREA}"
 	@if [[ $${LONG_AREA:-qemu} == qemu ]]; then \
 	  FALCON_QEMU_SERIES=10.0 cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY/10.0"} qemu kvm long/qemu; \
@@ -139,7 +139,7 @@ demo-rdma: ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS=
 
 chaos: ## admin commands, host deaths and reboots, gray faults and hogs under PostgreSQL clients: SECONDS= SEED= VM=small BACKUPS= WITNESS=1 LOGS= JSON=1
 	@$(PREPARE) $(FOR_DEMO) $(RUNTIME)
-	@cluster/chaos/run
+	@test/chaos/run
 
 sim: build ## simulate whole clusters: SEEDS=1000 or SEED=17
 	@node dist/test/sim/main.js

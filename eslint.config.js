@@ -22,7 +22,7 @@ function inPattern(selector, message, assertions = 'match|resolveMatch|has|hasSt
 export default tseslint.config(
   { ignores: ['dist/', 'build/', 'node_modules/', '.tap/'] },
   {
-    files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts'],
+    files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts', 'tools/**/*.ts'],
     extends: [...tseslint.configs.recommendedTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     rules: {
@@ -53,7 +53,7 @@ export default tseslint.config(
   },
   {
     // The page brings the DOM's declarations into the one TypeScript project, where they would hide a missing variable.
-    files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts'],
+    files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts', 'tools/**/*.ts'],
     ignores: ['src/ui/page/**'],
     rules: { 'no-restricted-globals': ['error', ...browserOnlyGlobals] },
   },

@@ -3,7 +3,7 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { appendFileSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { table } from '../cluster/reference/markdown.js';
+import { table } from '../tools/reference/markdown.js';
 import { assert } from '../src/lib/assert.js';
 import { mebibyte } from '../src/lib/disks.js';
 import { Interrupt } from '../src/lib/interrupt.js';

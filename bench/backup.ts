@@ -5,9 +5,9 @@ import { once } from 'node:events';
 import { appendFileSync, existsSync, mkdirSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { Session } from '../cluster/chaos/programs.js';
-import { table } from '../cluster/reference/markdown.js';
-import { SnapshotFiles } from '../src/adapters/snapshot/snapshot-files.js';
+import type { Session } from '../test/chaos/programs.js';
+import { table } from '../tools/reference/markdown.js';
+import { SnapshotFiles } from '../src/adapters/archive/snapshot-files.js';
 import { mebibyte } from '../src/lib/disks.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { execute, outputOf, Session } from '../cluster/chaos/programs.js';
+import { execute, outputOf, Session } from '../test/chaos/programs.js';
 import { assert } from '../src/lib/assert.js';
 import { repositoryRoot } from '../src/lib/root.js';
 import { waitUntil } from '../src/lib/time.js';

@@ -1,7 +1,7 @@
 /** make bench-idle: what the daemons of idle or lightly used VMs cost. See docs/performance.md. */
 import { readFileSync } from 'node:fs';
 
-import { table } from '../cluster/reference/markdown.js';
+import { table } from '../tools/reference/markdown.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { repositoryRoot } from '../src/lib/root.js';

@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { table } from '../cluster/reference/markdown.js';
+import { table } from '../tools/reference/markdown.js';
 import { bounds } from '../src/lib/bounds.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { table } from '../cluster/reference/markdown.js';
+import { table } from '../tools/reference/markdown.js';
 import { measureSizes } from '../test/kvm/run-size.js';
 import type { SizeReport } from '../test/kvm/size-inside.js';
 import { median } from './statistics.js';

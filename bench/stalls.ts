@@ -1,5 +1,5 @@
 /** make bench-stalls: what a trial of active backups, and a failover beside a spare one, cost a client. See docs/performance.md. */
-import { table } from '../cluster/reference/markdown.js';
+import { table } from '../tools/reference/markdown.js';
 import type { ReplicaStatus } from '../src/api/admin/status.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';

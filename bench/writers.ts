@@ -1,7 +1,7 @@
 /** make bench-writers: how long a small request waits while the guest writes as fast as it can. See docs/performance.md. */
 
-import type { Session } from '../cluster/chaos/programs.js';
-import { table } from '../cluster/reference/markdown.js';
+import type { Session } from '../test/chaos/programs.js';
+import { table } from '../tools/reference/markdown.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';

@@ -4,8 +4,8 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
-import { table } from '../../cluster/reference/markdown.js';
+import { outputOf } from '../../test/chaos/programs.js';
+import { table } from '../../tools/reference/markdown.js';
 import type { ReplicaStatus, SyncRecord } from '../../src/api/admin/status.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';

@@ -3,7 +3,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { switchPort } from '../../cluster/faults/gray-faults.js';
+import { switchPort } from '../../test/faults/gray-faults.js';
 import type { ReplicaStatus, SyncRecord } from '../../src/api/admin/status.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
 import { FalconError } from '../../src/lib/errors.js';

@@ -1,7 +1,7 @@
 /** The loads of bench-native, and the programs that make them. */
 import { join } from 'node:path';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
+import { outputOf } from '../../test/chaos/programs.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 /** As protocol.h has them. */

@@ -1,5 +1,5 @@
 /** The tables of bench-native. Each figure is the median of its runs. */
-import { table } from '../../cluster/reference/markdown.js';
+import { table } from '../../tools/reference/markdown.js';
 import { roles, threads } from '../services/cpu.js';
 import type { CpuTimes } from '../services/cpu.js';
 import type { ClusterFigures } from '../services/watch.js';

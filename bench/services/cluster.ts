@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
+import { outputOf } from '../../test/chaos/programs.js';
 import { fetchStatus } from '../../src/api/admin/client.js';
 import { clientNamespace, nodePaths } from '../../src/api/directory/cluster.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
+import { outputOf } from '../../test/chaos/programs.js';
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
+import { outputOf } from '../../test/chaos/programs.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import type { Service } from './catalog.js';
 import { limits } from './constants.js';

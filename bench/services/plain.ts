@@ -4,7 +4,7 @@ import { statSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { basename, join } from 'node:path';
 
-import { outputOf } from '../../cluster/chaos/programs.js';
+import { outputOf } from '../../test/chaos/programs.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { address, clientAddress, limits } from './constants.js';

@@ -2,8 +2,8 @@
 import { mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { execute, outputOf } from '../../cluster/chaos/programs.js';
-import type { Argv } from '../../cluster/chaos/programs.js';
+import { execute, outputOf } from '../../test/chaos/programs.js';
+import type { Argv } from '../../test/chaos/programs.js';
 import { address, limits } from './constants.js';
 import * as parse from './parsers.js';
 

@@ -196,7 +196,7 @@ export class ReplicatedVm {
     return this.parts.transfer.request(
       peer,
       cause,
-      cause === 'mended' ? { slices: this.repairSlices(peer) } : {},
+      cause === 'mended' ? { slices: this.resyncSlices(peer) } : {},
     );
   }
 
@@ -238,10 +238,10 @@ export class ReplicatedVm {
   }
 
   /**
-   * Returns over how many checkpoints a full resync of the peer is spread (src/transfer/repair-slices.ts). 0:
+   * Returns over how many checkpoints a full resync of the peer is spread (src/transfer/resync-slices.ts). 0:
    * one long session will do, for example because other backups protect the VM meanwhile.
    */
-  private repairSlices(peer: NodeId): number {
+  private resyncSlices(peer: NodeId): number {
     const { members = [], designed = 0 } = this.verdict() ?? {};
     const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
     const rest = guests.filter(({ node }) => node !== peer && !this.parts.transfer.isFailing(node));

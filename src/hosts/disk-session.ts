@@ -19,7 +19,7 @@ import { committedLayout, keepEarlierImage } from '../adapters/disks/redo-log.js
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
-import { lockArchive } from '../adapters/snapshot/disk-archive.js';
+import { lockArchive } from '../adapters/archive/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
 import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { returningDisks, storeLayout, withLayout } from '../api/directory/disk-layout.js';

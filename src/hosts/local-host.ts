@@ -4,10 +4,10 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
-import type { ArchiveSource } from '../adapters/snapshot/archive-snapshot.js';
+import type { ArchiveSource } from '../adapters/archive/archive-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
-import { clearArchive } from '../adapters/snapshot/disk-archive.js';
+import { clearArchive } from '../adapters/archive/disk-archive.js';
 import { readNote, requireStorage } from '../adapters/disks/disk-files.js';
 import { DiskPulse } from '../adapters/disks/disk-pulse.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';

@@ -1,6 +1,6 @@
 /** What all steps of one import share. */
 import type { Differences } from './differences.js';
-import type { Progress } from './progress.js';
+import type { Progress } from '../lib/progress.js';
 import type { Scratch } from './scratch.js';
 
 export interface ImportContext {

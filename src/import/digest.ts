@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream, statSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../lib/errors.js';
-import type { Progress } from './progress.js';
+import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
 import type { NamedFile } from './unpack.js';
 

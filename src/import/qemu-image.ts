@@ -11,7 +11,7 @@ import { forceFile } from '../lib/forced-file.js';
 import { says } from '../lib/processes.js';
 import type { Reading } from '../lib/step-status.js';
 import type { Extent } from './partitions.js';
-import type { Progress } from './progress.js';
+import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
 import { runTool, streamTool } from './tools.js';
 import type { ToolResult } from './tools.js';

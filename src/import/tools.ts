@@ -5,7 +5,7 @@ import { bounds } from '../lib/bounds.js';
 import { errnoOf, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
 import type { StepStatus } from '../lib/step-status.js';
-import type { Progress } from './progress.js';
+import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
 
 /** Each program with its Debian package. */

@@ -10,7 +10,7 @@ import { mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { ArchiveFormat, Compression } from '../lib/file-kinds.js';
 import { formatBytes } from '../lib/units.js';
-import type { Progress } from './progress.js';
+import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
 import { runTool, streamTool } from './tools.js';
 import type { ToolCall } from './tools.js';

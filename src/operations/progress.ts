@@ -1,5 +1,5 @@
 /** Progress of a series of long steps. */
-import { Progress } from '../import/progress.js';
+import { Progress } from '../lib/progress.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import type { Output } from './output.js';
 

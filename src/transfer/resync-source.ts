@@ -17,8 +17,8 @@ import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
 import { nextInitialSpareRound, nextRound, nextSpareRound } from './convergence.js';
-import { sum } from './repair-slices.js';
-import type { RepairSlices } from './repair-slices.js';
+import { sum } from './resync-slices.js';
+import type { ResyncSlices } from './resync-slices.js';
 import { whyNoLongerSource, SourceSession } from './session.js';
 import type { SourceHost } from './session.js';
 import type { Answer, RoundProgress, ResyncSourceStep, TransferRecord } from './types.js';
@@ -45,7 +45,7 @@ export interface ResyncHost extends SourceHost {
   readonly resyncs: readonly ResyncSource[];
   /** For each member, the extents that its next resync of the cause `checked` repairs. */
   readonly damaged: ReadonlyMap<NodeId, readonly ExtentRun[]>;
-  readonly slices: RepairSlices;
+  readonly slices: ResyncSlices;
   isOutpaced(peer: NodeId, now: Milliseconds): boolean;
   lagOf(resync: ResyncSource): Milliseconds;
 }
@@ -99,7 +99,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
    * generations.
    */
   private generation: number | null = null;
-  /** The slice of the disks that this session compares in full (repair-slices.ts); 0: none. */
+  /** The slice of the disks that this session compares in full (resync-slices.ts); 0: none. */
   private slice = 0;
   /** The vCPU throttle that this session needs, in percent. The guest gets the highest of all sessions. */
   throttle = 0;

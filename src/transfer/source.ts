@@ -10,7 +10,7 @@ import { assert } from '../lib/assert.js';
 import type { ExtentRun } from '../wire/disk-history.js';
 import { firstVerification, sessionId, sessionsPerView } from '../wire/transfer-messages.js';
 import { LastSyncSource } from './last-sync.js';
-import { RepairSlices } from './repair-slices.js';
+import { ResyncSlices } from './resync-slices.js';
 import { ResyncSource } from './resync-source.js';
 import type { ResyncHost, SourceStatus } from './resync-source.js';
 import type { Session } from './session.js';
@@ -35,7 +35,7 @@ export class TransferSource implements ResyncHost {
   readonly setting: SourceSetting;
   readonly queue: SessionQueue;
   readonly damaged = new Map<NodeId, readonly ExtentRun[]>();
-  readonly slices = new RepairSlices();
+  readonly slices = new ResyncSlices();
   sessions: readonly Session[] = [];
   facts: SourceFacts = { view: 0, canBeSource: false, peers: [] };
   now: Milliseconds = 0;

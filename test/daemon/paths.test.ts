@@ -1,7 +1,7 @@
 /** Daemons without a guest lose one path of replication after the other, and paths are added and removed while they run. */
 import t from 'tap';
 
-import { cutOneWay, failSwitch } from '../../cluster/faults/gray-faults.js';
+import { cutOneWay, failSwitch } from '../faults/gray-faults.js';
 import type { NodeConfig } from '../../src/api/config/config.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';

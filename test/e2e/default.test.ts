@@ -1,7 +1,7 @@
 /** One life of a VM with a disk, on the defaults of real hosts. */
 import t from 'tap';
 
-import { whyNoVolumes } from '../../cluster/faults/volumes.js';
+import { whyNoVolumes } from '../faults/volumes.js';
 import { whyNoNamespaces } from '../support/network.js';
 import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 
 import { DiskUpdate, readDisk, settleDisks } from '../../src/adapters/disks/disk-update.js';
-import { differingPieces } from '../../src/adapters/snapshot/page-delta.js';
+import { differingPieces } from '../../src/adapters/archive/page-delta.js';
 import { changesSince, extentsBetween } from '../../src/guest/disk-changes.js';
 import type { DiskHistory } from '../../src/guest/disk-changes.js';
 import { assert } from '../../src/lib/assert.js';

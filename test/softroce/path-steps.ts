@@ -1,7 +1,7 @@
 /** Two servers with RDMA, and a witness without a device. */
 import assert from 'node:assert/strict';
 
-import { failSwitch } from '../../cluster/faults/gray-faults.js';
+import { failSwitch } from '../faults/gray-faults.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { FabricCluster, Step } from '../support/fabric-cluster.js';

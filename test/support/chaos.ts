@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 import type { Test } from 'tap';
 
-import type { Report } from '../../cluster/chaos/report.js';
+import type { Report } from '../chaos/report.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { runLong } from './live-cluster.js';
 import { whyNoNamespaces } from './network.js';
@@ -14,7 +14,7 @@ export function testChaos(t: Test, name: string, variables: NodeJS.ProcessEnv, l
   t.setTimeout(timeout);
   t.test(name, { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
     const env = { ...variables, JSON: '1' };
-    const { status, out, err } = await runLong(join(repositoryRoot, 'cluster/chaos/run'), [], env, limitMs);
+    const { status, out, err } = await runLong(join(repositoryRoot, 'test/chaos/run'), [], env, limitMs);
     t.comment(out);
     if (!t.equal(status, 0, 'the checker finds no violation', { stderr: err })) return;
     const report = JSON.parse(out.trimEnd().split('\n').at(-1) ?? '') as Report;

@@ -26,7 +26,7 @@ export const SLOW = 8;
 /** The bed reaches its own limit first, because it then prints its console. */
 const bedGraceMs = 10_000;
 
-const intelScript = join(repositoryRoot, 'cluster/intel/run');
+const intelScript = join(repositoryRoot, 'test/intel/run');
 
 let onHost: Promise<boolean> | undefined;
 

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { Session } from '../../cluster/chaos/programs.js';
+import { Session } from '../chaos/programs.js';
 import { guestAddress, LibvirtHost } from '../../cluster/demo/libvirt-host.js';
 import type { Domain } from '../../src/adapters/libvirt/virsh.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';

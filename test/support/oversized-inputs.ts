@@ -4,13 +4,13 @@ import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 
 import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
-import { Qcow2Layer } from '../../src/adapters/snapshot/qcow2-layer.js';
+import { Qcow2Layer } from '../../src/adapters/archive/qcow2-layer.js';
 import { parseManifest } from '../../src/api/archive/manifest.js';
 import { Differences } from '../../src/import/differences.js';
 import { checkImage } from '../../src/import/image-check.js';
 import { readImages } from '../../src/import/inputs.js';
 import { layoutBytes, readLayout } from '../../src/import/partitions.js';
-import { Progress } from '../../src/import/progress.js';
+import { Progress } from '../../src/lib/progress.js';
 import { ProxmoxConfig } from '../../src/import/proxmox-config.js';
 import { Scratch } from '../../src/import/scratch.js';
 import { checkUserData, readUserData } from '../../src/import/user-data.js';

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { whyNoVolumes } from '../../cluster/faults/volumes.js';
+import { whyNoVolumes } from '../faults/volumes.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
 import type { NodePaths } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path';
 
 import type { Test } from 'tap';
 
-import { cutVolumePower, mountVolume, unmountVolumes } from '../../cluster/faults/volumes.js';
+import { cutVolumePower, mountVolume, unmountVolumes } from '../faults/volumes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { keepLogs } from './directory.js';
 import type { LiveCluster } from './live-cluster.js';

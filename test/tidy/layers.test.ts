@@ -63,7 +63,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     libvirt: [],
     disks: ['host'],
     qemu: ['addon', 'disks'],
-    snapshot: ['qemu'],
+    archive: ['qemu'],
   },
   'src/operations': {
     observe: [],

@@ -50,7 +50,7 @@ const files = [
   ...readdirSync(repositoryRoot)
     .filter((name) => isPage(name) || name === 'Makefile')
     .map((name) => join(repositoryRoot, name)),
-  ...sourceFiles(['docs', 'src', 'native', 'test', 'cluster', 'bench']),
+  ...sourceFiles(['docs', 'src', 'native', 'test', 'cluster', 'bench', 'tools']),
 ];
 
 function broken(paths: readonly string[], find: (path: string) => string[]): string[] {

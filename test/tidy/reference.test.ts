@@ -3,8 +3,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import t from 'tap';
 
-import { fieldsOf } from '../../cluster/reference/fields.js';
-import { referencePages } from '../../cluster/reference/pages.js';
+import { fieldsOf } from '../../tools/reference/fields.js';
+import { referencePages } from '../../tools/reference/pages.js';
 import { configSchema } from '../../src/api/config/config.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 

@@ -48,7 +48,7 @@ function expectNone(
   }
 }
 
-const files = sourceFiles(['src', 'native', 'test', 'cluster', 'bench']);
+const files = sourceFiles(['src', 'native', 'test', 'cluster', 'bench', 'tools']);
 
 /** The text of each function. In C and C++ it is found by the layout that the formatters give it. */
 function functionsOf(path: string, text: string): string[] {
@@ -70,9 +70,15 @@ void t.test('a function is one idea', (t) => {
       .map((one) => one.split('\n'))
       .filter((lines) => lines.length > functionMaxLines)
       .map((lines) => `${relative(repositoryRoot, path)}: ${lines.length} lines in ${lines[0]}`);
-  const sources = sourceFiles(['src', 'native', 'cluster', 'bench']).filter((path) =>
-    /\.(ts|cc|h|c)$/.test(path),
-  );
+  const sources = sourceFiles([
+    'src',
+    'native',
+    'cluster',
+    'bench',
+    'tools',
+    'test/chaos',
+    'test/faults',
+  ]).filter((path) => /\.(ts|cc|h|c)$/.test(path));
   t.same(
     sources.flatMap((path) => tooLong(path, readFileSync(path, 'utf8'))),
     [],

@@ -54,8 +54,8 @@ function listedIn(path: string): string[] {
 }
 
 void t.test('comments have no retired word', (t) => {
-  const older = new Set(['cluster/build/lint-exempt', 'test/tidy/wording-exempt'].flatMap(listedIn));
-  const found = sourceFiles(['src', 'native', 'test', 'cluster', 'bench'])
+  const older = new Set(['tools/lint/lint-exempt', 'test/tidy/wording-exempt'].flatMap(listedIn));
+  const found = sourceFiles(['src', 'native', 'test', 'cluster', 'bench', 'tools'])
     .map((path) => relative(repositoryRoot, path))
     .filter((path) => !older.has(path))
     .flatMap((path) => retiredWordsIn(path, readFileSync(join(repositoryRoot, path), 'utf8')));

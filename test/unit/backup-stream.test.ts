@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { Readable, Writable } from 'node:stream';
 import t from 'tap';
 
-import { BackupSender, receiveBackup } from '../../src/adapters/snapshot/archive-stream.js';
-import { rawWriter } from '../../src/adapters/snapshot/image-writer.js';
+import { BackupSender, receiveBackup } from '../../src/adapters/archive/archive-stream.js';
+import { rawWriter } from '../../src/adapters/archive/image-writer.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';

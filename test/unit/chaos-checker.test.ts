@@ -1,7 +1,7 @@
 /** The checker of `make chaos` catches each kind of fault, and excuses only what the operator caused. */
 import t from 'tap';
 
-import { Checker } from '../../cluster/chaos/checker.js';
+import { Checker } from '../chaos/checker.js';
 
 function running(): Checker {
   const checker = new Checker();

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { serveImage } from '../../src/adapters/snapshot/archive-tool.js';
+import { serveImage } from '../../src/adapters/archive/archive-tool.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const slowServer = `#!/usr/bin/perl

@@ -7,7 +7,7 @@ import type { Test } from 'tap';
 import { Differences } from '../../src/import/differences.js';
 import { inspectBootDisk } from '../../src/import/image-check.js';
 import { readImages } from '../../src/import/inputs.js';
-import { Progress } from '../../src/import/progress.js';
+import { Progress } from '../../src/lib/progress.js';
 import { convertImage } from '../../src/import/qemu-image.js';
 import { Scratch } from '../../src/import/scratch.js';
 import type { SourceVm } from '../../src/import/source-vm.js';

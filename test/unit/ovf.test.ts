@@ -6,7 +6,7 @@ import t from 'tap';
 
 import { Differences } from '../../src/import/differences.js';
 import { readImages } from '../../src/import/inputs.js';
-import { Progress } from '../../src/import/progress.js';
+import { Progress } from '../../src/lib/progress.js';
 import { Scratch } from '../../src/import/scratch.js';
 import type { SourceVm } from '../../src/import/source-vm.js';
 import { temporaryDirectory } from '../support/directory.js';

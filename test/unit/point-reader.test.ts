@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import type { Range } from '../../src/adapters/snapshot/archive-filter.js';
+import type { Range } from '../../src/adapters/archive/archive-filter.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { removePoints } from '../../src/operations/archive/point-commands.js';
 import { openPoint } from '../../src/operations/archive/point-link.js';

@@ -6,7 +6,7 @@ import type { Test } from 'tap';
 
 import { folded } from '../../src/cli/status-summary.js';
 import { terminalOutput } from '../../src/cli/terminal.js';
-import { Progress } from '../../src/import/progress.js';
+import { Progress } from '../../src/lib/progress.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { ProgressOutput } from '../../src/lib/step-status.js';
 

@@ -5,8 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { Qcow2Disk } from '../../src/adapters/snapshot/qcow2-disk.js';
-import { Qcow2Layer } from '../../src/adapters/snapshot/qcow2-layer.js';
+import { Qcow2Disk } from '../../src/adapters/archive/qcow2-disk.js';
+import { Qcow2Layer } from '../../src/adapters/archive/qcow2-layer.js';
 import { Random } from '../../src/lib/random.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';

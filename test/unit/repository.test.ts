@@ -17,8 +17,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { qcow2Writer } from '../../src/adapters/snapshot/image-writer.js';
-import { Qcow2Builder } from '../../src/adapters/snapshot/qcow2-builder.js';
+import { qcow2Writer } from '../../src/adapters/archive/image-writer.js';
+import { Qcow2Builder } from '../../src/adapters/archive/qcow2-builder.js';
 import { formatManifest } from '../../src/api/archive/manifest.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';

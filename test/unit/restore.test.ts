@@ -16,7 +16,7 @@ import {
 import { join } from 'node:path';
 import t from 'tap';
 
-import { BackupStaging } from '../../src/adapters/snapshot/archive-staging.js';
+import { BackupStaging } from '../../src/adapters/archive/archive-staging.js';
 import { checkDescription, formatManifest, partsOf } from '../../src/api/archive/manifest.js';
 import type { ImageFormat } from '../../src/api/archive/manifest.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';

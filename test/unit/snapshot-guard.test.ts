@@ -7,8 +7,8 @@ import { open } from 'node:fs/promises';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { SnapshotFiles } from '../../src/adapters/snapshot/snapshot-files.js';
-import { SnapshotGuard } from '../../src/adapters/snapshot/snapshot-guard.js';
+import { SnapshotFiles } from '../../src/adapters/archive/snapshot-files.js';
+import { SnapshotGuard } from '../../src/adapters/archive/snapshot-guard.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -5,7 +5,7 @@ import { gzipSync } from 'node:zlib';
 import t from 'tap';
 
 import { Differences } from '../../src/import/differences.js';
-import { Progress } from '../../src/import/progress.js';
+import { Progress } from '../../src/lib/progress.js';
 import { Scratch } from '../../src/import/scratch.js';
 import { checkUserData, readUserData } from '../../src/import/user-data.js';
 import { asFalconError } from '../../src/lib/errors.js';

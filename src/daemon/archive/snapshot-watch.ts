@@ -1,9 +1,9 @@
 /** The side job that guards the snapshot of any backup that reads this replica. */
 import { setTimeout as delay } from 'node:timers/promises';
 
-import { removeFilters } from '../../adapters/snapshot/archive-filter.js';
-import { SnapshotFiles } from '../../adapters/snapshot/snapshot-files.js';
-import { SnapshotGuard } from '../../adapters/snapshot/snapshot-guard.js';
+import { removeFilters } from '../../adapters/archive/archive-filter.js';
+import { SnapshotFiles } from '../../adapters/archive/snapshot-files.js';
+import { SnapshotGuard } from '../../adapters/archive/snapshot-guard.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { SideJob } from '../../lib/side-job.js';

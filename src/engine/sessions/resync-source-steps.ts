@@ -2,7 +2,7 @@
 import type { Milliseconds } from '../../consensus/types.js';
 import { messageOf } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
-import { extentsOfSlice } from '../../transfer/repair-slices.js';
+import { extentsOfSlice } from '../../transfer/resync-slices.js';
 import type { EffectOf, ResyncSourceStep, TransferRecord } from '../../transfer/types.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { SessionContext, SessionPorts } from './session-context.js';

@@ -3,8 +3,8 @@ import { existsSync, lstatSync, readFileSync, rmSync, statSync, writeFileSync } 
 import type { Stats } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { Attachment } from '../../adapters/snapshot/archive-send.js';
-import { refuseExisting } from '../../adapters/snapshot/archive-staging.js';
+import type { Attachment } from '../../adapters/archive/archive-send.js';
+import { refuseExisting } from '../../adapters/archive/archive-staging.js';
 import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
 import {

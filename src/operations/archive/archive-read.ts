@@ -6,10 +6,10 @@ import type { Writable } from 'node:stream';
 
 import { examineStopped } from '../../adapters/disks/stopped-disks.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
-import { sendArchive } from '../../adapters/snapshot/archive-send.js';
-import type { Attachment, SendPlan } from '../../adapters/snapshot/archive-send.js';
-import type { ArchiveSource } from '../../adapters/snapshot/archive-snapshot.js';
-import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
+import { sendArchive } from '../../adapters/archive/archive-send.js';
+import type { Attachment, SendPlan } from '../../adapters/archive/archive-send.js';
+import type { ArchiveSource } from '../../adapters/archive/archive-snapshot.js';
+import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
 import { partsOf } from '../../api/archive/manifest.js';
 import type { Consistency } from '../../api/archive/manifest.js';
 import { nodeNamed, openPlace } from '../../api/directory/cluster.js';

@@ -4,13 +4,13 @@ import { basename, dirname, join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import type { Readable, Writable } from 'node:stream';
 
-import { BackupStaging } from '../../adapters/snapshot/archive-staging.js';
-import { receiveBackup } from '../../adapters/snapshot/archive-stream.js';
-import type { StreamHead } from '../../adapters/snapshot/archive-stream.js';
-import type { DeltaSource } from '../../adapters/snapshot/delta-reference.js';
-import { asArchiveError } from '../../adapters/snapshot/disk-archive.js';
-import { rawWriter } from '../../adapters/snapshot/image-writer.js';
-import type { ImageWriter, qcow2Writer } from '../../adapters/snapshot/image-writer.js';
+import { BackupStaging } from '../../adapters/archive/archive-staging.js';
+import { receiveBackup } from '../../adapters/archive/archive-stream.js';
+import type { StreamHead } from '../../adapters/archive/archive-stream.js';
+import type { DeltaSource } from '../../adapters/archive/delta-reference.js';
+import { asArchiveError } from '../../adapters/archive/disk-archive.js';
+import { rawWriter } from '../../adapters/archive/image-writer.js';
+import type { ImageWriter, qcow2Writer } from '../../adapters/archive/image-writer.js';
 import { checkDescription, historySuffix, partsOf } from '../../api/archive/manifest.js';
 import type {
   BackupDescription,

@@ -2,9 +2,9 @@
 import { basename, join } from 'node:path';
 import type { Writable } from 'node:stream';
 
-import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
-import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
-import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
+import { lockArchive } from '../../adapters/archive/disk-archive.js';
+import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
+import { qcow2Writer } from '../../adapters/archive/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';

@@ -3,7 +3,7 @@ import { lstatSync, readdirSync } from 'node:fs';
 import type { Stats } from 'node:fs';
 import { join } from 'node:path';
 
-import { backingOf } from '../../adapters/snapshot/qcow2-layer.js';
+import { backingOf } from '../../adapters/archive/qcow2-layer.js';
 import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

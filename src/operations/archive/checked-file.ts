@@ -3,10 +3,10 @@ import { lstatSync, statSync } from 'node:fs';
 import type { Stats } from 'node:fs';
 import { basename } from 'node:path';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
-import type { ChainImage, ImageGuard } from '../../adapters/snapshot/qcow2-disk.js';
-import { field, Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import type { Advance } from '../../adapters/archive/qcow2-chain.js';
+import type { ChainImage, ImageGuard } from '../../adapters/archive/qcow2-disk.js';
+import { field, Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';
 import { FalconError } from '../../lib/errors.js';
 import { checksumFault, sizeFault } from './archive-files.js';
 import type { PointFile } from './catalog.js';

@@ -6,7 +6,7 @@ import { closeSync, constants, fstatSync, openSync, realpathSync } from 'node:fs
 import type { Stats } from 'node:fs';
 import { basename, join } from 'node:path';
 
-import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
+import { Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 
 interface OpenFile {

@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers';
 
 import { z } from 'zod';
 
-import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
+import { recoverStaging } from '../../adapters/archive/archive-staging.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import { Channel } from '../../hosts/channel.js';
 import { startOn, startSshAsUser } from '../../hosts/ssh.js';

@@ -1,9 +1,9 @@
 /** Copies a point into another repository, as a backup stream. The copy builds on the newest point there if it can. */
 import type { Writable } from 'node:stream';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { BackupSender } from '../../adapters/snapshot/archive-stream.js';
-import { chunksOf } from '../../adapters/snapshot/ranges.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import { BackupSender } from '../../adapters/archive/archive-stream.js';
+import { chunksOf } from '../../adapters/archive/ranges.js';
 import { extentsBetween, unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import type { DiskOrigin } from '../../guest/schedule.js';

@@ -6,15 +6,15 @@ import type { Readable, Writable } from 'node:stream';
 
 import { z } from 'zod';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
 import {
   compress,
   decodeDelta,
   decompress,
   encodeDelta,
   pageDigests,
-} from '../../adapters/snapshot/page-delta.js';
-import type { Piece } from '../../adapters/snapshot/page-delta.js';
+} from '../../adapters/archive/page-delta.js';
+import type { Piece } from '../../adapters/archive/page-delta.js';
 import { formatManifest, parseManifest } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';

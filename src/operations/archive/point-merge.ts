@@ -8,8 +8,8 @@
 import { renameSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { mergedBytes, mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
-import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
+import { mergedBytes, mergeLayers } from '../../adapters/archive/qcow2-chain.js';
+import { withLayers } from '../../adapters/archive/qcow2-layer.js';
 import { formatManifest, manifestSuffix } from '../../api/archive/manifest.js';
 import type { ManifestFile } from '../../api/archive/manifest.js';
 import { forceFile, syncDirectory } from '../../lib/forced-file.js';

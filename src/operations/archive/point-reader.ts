@@ -1,11 +1,11 @@
 /** Reads chosen parts of a backup point, from this machine (stored-point.ts) or from another (point-link.ts). */
 import { open } from 'node:fs/promises';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { differingPieces } from '../../adapters/snapshot/page-delta.js';
-import type { Piece } from '../../adapters/snapshot/page-delta.js';
-import { chunksOf, divide } from '../../adapters/snapshot/ranges.js';
-import type { Division } from '../../adapters/snapshot/ranges.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import { differingPieces } from '../../adapters/archive/page-delta.js';
+import type { Piece } from '../../adapters/archive/page-delta.js';
+import { chunksOf, divide } from '../../adapters/archive/ranges.js';
+import type { Division } from '../../adapters/archive/ranges.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { assert } from '../../lib/assert.js';

@@ -4,10 +4,10 @@
  */
 import { basename, join } from 'node:path';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { BackupTool } from '../../adapters/snapshot/archive-tool.js';
-import { hiddenRanges, overlap } from '../../adapters/snapshot/qcow2-chain.js';
-import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import { BackupTool } from '../../adapters/archive/archive-tool.js';
+import { hiddenRanges, overlap } from '../../adapters/archive/qcow2-chain.js';
+import { withLayers } from '../../adapters/archive/qcow2-layer.js';
 import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { syncDirectory } from '../../lib/forced-file.js';

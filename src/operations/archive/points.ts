@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import { lstatSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { backingOf } from '../../adapters/snapshot/qcow2-layer.js';
+import { backingOf } from '../../adapters/archive/qcow2-layer.js';
 import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';

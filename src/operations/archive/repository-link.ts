@@ -8,8 +8,8 @@ import type { Readable, Writable } from 'node:stream';
 
 import { z } from 'zod';
 
-import { requireBackupTools } from '../../adapters/snapshot/archive-tool.js';
-import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
+import { requireBackupTools } from '../../adapters/archive/archive-tool.js';
+import { qcow2Writer } from '../../adapters/archive/image-writer.js';
 import { consistencies } from '../../api/archive/manifest.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';
 import { bounds } from '../../lib/bounds.js';

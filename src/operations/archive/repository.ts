@@ -6,9 +6,9 @@ import { PassThrough } from 'node:stream';
 import { z } from 'zod';
 
 import type { Lock } from '../../adapters/lock.js';
-import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
-import type { ChunkDigests } from '../../adapters/snapshot/delta-reference.js';
-import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
+import { recoverStaging } from '../../adapters/archive/archive-staging.js';
+import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
+import type { qcow2Writer } from '../../adapters/archive/image-writer.js';
 import type { MachineIdentity } from '../../api/archive/repository-state.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';

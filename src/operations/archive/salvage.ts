@@ -2,13 +2,13 @@
 import { readdirSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { clusterBytes } from '../../adapters/snapshot/archive-filter.js';
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { appendRange, doubtfulRanges } from '../../adapters/snapshot/qcow2-chain.js';
-import type { DamagedLayer } from '../../adapters/snapshot/qcow2-chain.js';
-import { Qcow2Disk } from '../../adapters/snapshot/qcow2-disk.js';
-import { backingOf, Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
-import type { Geometry } from '../../adapters/snapshot/qcow2-layer.js';
+import { clusterBytes } from '../../adapters/archive/archive-filter.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import { appendRange, doubtfulRanges } from '../../adapters/archive/qcow2-chain.js';
+import type { DamagedLayer } from '../../adapters/archive/qcow2-chain.js';
+import { Qcow2Disk } from '../../adapters/archive/qcow2-disk.js';
+import { backingOf, Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';
+import type { Geometry } from '../../adapters/archive/qcow2-layer.js';
 import { partsOf } from '../../api/archive/manifest.js';
 import type { BackupManifest, BackupPart, ManifestFile } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';

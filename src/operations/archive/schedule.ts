@@ -14,7 +14,7 @@ import { fitsDays } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

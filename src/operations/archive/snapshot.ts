@@ -4,7 +4,7 @@ import type { ArchiveTarget } from '../../api/archive/target.js';
 import { dayMs } from '../../guest/schedule.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';

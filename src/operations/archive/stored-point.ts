@@ -4,10 +4,10 @@
  */
 import { open } from 'node:fs/promises';
 
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
-import { differingPieces } from '../../adapters/snapshot/page-delta.js';
-import type { Piece } from '../../adapters/snapshot/page-delta.js';
-import { Qcow2Disk } from '../../adapters/snapshot/qcow2-disk.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
+import { differingPieces } from '../../adapters/archive/page-delta.js';
+import type { Piece } from '../../adapters/archive/page-delta.js';
+import { Qcow2Disk } from '../../adapters/archive/qcow2-disk.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { FalconError } from '../../lib/errors.js';

@@ -1,7 +1,7 @@
 /** Progress, cancellation and the rate limit for the long reads of a backup or a repository. */
 import { setImmediate } from 'node:timers/promises';
 
-import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
+import type { Advance } from '../../adapters/archive/qcow2-chain.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { monotonicMs, sleep } from '../../lib/time.js';

@@ -18,7 +18,7 @@ import { freeMiBOf } from '../../hosts/storage.js';
 import { noNeeds } from '../../hosts/trial/needs.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import type { Differences } from '../../import/differences.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { hexOf, newSecret } from '../../api/directory/secret.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';

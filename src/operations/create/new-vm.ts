@@ -10,7 +10,7 @@ import { refuseIgnored } from '../../api/config/ignored-settings.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { digestOf } from '../../import/digest.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { convertImage } from '../../import/qemu-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { refuse } from '../../import/refusal.js';

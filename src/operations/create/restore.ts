@@ -14,7 +14,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { usesNamespaces } from '../../api/host/lifecycle.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { convertImage } from '../../import/qemu-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { Scratch } from '../../import/scratch.js';

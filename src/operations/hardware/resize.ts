@@ -2,7 +2,7 @@
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { rehearseMachine } from '../check/rehearsal.js';

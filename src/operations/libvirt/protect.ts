@@ -18,7 +18,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { hasMachines, openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { withLock } from '../../hosts/vm-lock.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { Scratch } from '../../import/scratch.js';
 import { assert } from '../../lib/assert.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';

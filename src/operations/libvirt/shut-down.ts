@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { FinalMirrors } from '../../adapters/libvirt/final-mirrors.js';
 import type { Domain, DomainInfo } from '../../adapters/libvirt/virsh.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import type { Scratch } from '../../import/scratch.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';

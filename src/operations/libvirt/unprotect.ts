@@ -46,7 +46,7 @@ import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { ordered } from '../../hosts/stop-condition.js';
 import { confirmLock } from '../../hosts/vm-lock.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, syncDirectory } from '../../lib/forced-file.js';

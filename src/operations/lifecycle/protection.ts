@@ -3,7 +3,7 @@ import { verdictOf } from '../../api/admin/protection.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { releaseLock, withLock } from '../../hosts/vm-lock.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { exitCodes } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';

@@ -3,7 +3,7 @@ import type { AdminInput } from '../../api/admin/admin-requests.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';

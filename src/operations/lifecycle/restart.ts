@@ -7,7 +7,7 @@ import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { ordered } from '../../hosts/stop-condition.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

@@ -7,7 +7,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { ordered, type StopCondition } from '../../hosts/stop-condition.js';
 import { hasLiveGuest } from '../../hosts/stop-guard.js';
 import { requireLockOn } from '../../hosts/vm-lock.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

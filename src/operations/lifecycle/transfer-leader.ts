@@ -2,7 +2,7 @@
 import { nodeNamed } from '../../api/directory/cluster.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import type { ProgressOutput } from '../../lib/step-status.js';
 import { requirePrimary } from '../replicas.js';
 

@@ -6,7 +6,7 @@ import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';

@@ -6,7 +6,7 @@
 import { randomInt } from 'node:crypto';
 
 import type { PageWrite } from '../../adapters/disks/disk-update.js';
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import {
   exactGeneration,

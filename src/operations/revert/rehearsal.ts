@@ -3,7 +3,7 @@ import { formatTarget } from '../../api/archive/target.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { DiskState } from '../../hosts/disk-session.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
+import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';

@@ -1,8 +1,8 @@
 /** Whether a repository can take the points of a revert. Nothing is stored. */
 import { zstdCompressSync } from 'node:zlib';
 
-import { clusterBytes } from '../../adapters/snapshot/archive-filter.js';
-import type { Range } from '../../adapters/snapshot/archive-filter.js';
+import { clusterBytes } from '../../adapters/archive/archive-filter.js';
+import type { Range } from '../../adapters/archive/archive-filter.js';
 import { formatTarget } from '../../api/archive/target.js';
 import { unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskState } from '../../hosts/disk-session.js';

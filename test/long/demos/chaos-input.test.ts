@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import type { Report } from '../../../cluster/chaos/report.js';
+import type { Report } from '../../chaos/report.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { runLong } from '../../support/live-cluster.js';
@@ -25,7 +25,7 @@ async function chaos(more: Record<string, string>): Promise<Report> {
     JSON: '1',
     ...more,
   };
-  const { out } = await runLong(join(repositoryRoot, 'cluster/chaos/run'), [], env, limitMs);
+  const { out } = await runLong(join(repositoryRoot, 'test/chaos/run'), [], env, limitMs);
   return JSON.parse(out.trimEnd().split('\n').at(-1)!) as Report;
 }
 

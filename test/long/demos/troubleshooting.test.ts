@@ -4,9 +4,9 @@ import { dirname, join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { cutOneWay, failSwitch, hang, slowDown } from '../../../cluster/faults/gray-faults.js';
-import { SlowFsync } from '../../../cluster/faults/slow-fsync.js';
-import { fillVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { cutOneWay, failSwitch, hang, slowDown } from '../../faults/gray-faults.js';
+import { SlowFsync } from '../../faults/slow-fsync.js';
+import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { quoted } from '../../../src/lib/shell.js';
 import { Operator } from '../../support/advice.js';

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import t from 'tap';
 
-import { guests } from '../../../cluster/chaos/guests.js';
+import { guests } from '../../chaos/guests.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { openPage, startBrowser } from '../../support/browser.js';

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { fillVolume, mountVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { fillVolume, mountVolume, whyNoVolumes } from '../../faults/volumes.js';
 import { shmDirectory } from '../../../src/api/directory/cluster.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { fillUp, ownMemoryFileSystem } from '../../support/memory-file-system.js';

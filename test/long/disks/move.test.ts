@@ -6,7 +6,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { whyNoVolumes } from '../../faults/volumes.js';
 import { diskPlaces, loadConfig, nodeNamed } from '../../../src/api/directory/cluster.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { waitUntil } from '../../../src/lib/time.js';

@@ -9,7 +9,7 @@ import { basename, join } from 'node:path';
 
 import t from 'tap';
 
-import { whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { whyNoVolumes } from '../../faults/volumes.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { sectorBytes } from '../../../src/lib/file-kinds.js';
 import { monotonicMs, waitUntil } from '../../../src/lib/time.js';

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { fillVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';
 import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';
 import { mebibyte } from '../../../src/lib/disks.js';

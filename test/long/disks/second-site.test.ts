@@ -10,11 +10,11 @@ import { basename, join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { execute, Session } from '../../../cluster/chaos/programs.js';
-import type { Argv } from '../../../cluster/chaos/programs.js';
+import { execute, Session } from '../../chaos/programs.js';
+import type { Argv } from '../../chaos/programs.js';
 import { databaseArguments } from '../../../cluster/demo/askers.js';
 import { reach } from '../../../cluster/demo/stage.js';
-import { fillVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
+import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';

@@ -1,7 +1,7 @@
 /** `vm.backups: auto`, the default, follows the service, and the VM is protected at every moment of a switch. */
 import t from 'tap';
 
-import { slowDown } from '../../../cluster/faults/gray-faults.js';
+import { slowDown } from '../../faults/gray-faults.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';

@@ -10,8 +10,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { execute, Session } from '../../../cluster/chaos/programs.js';
-import type { Argv } from '../../../cluster/chaos/programs.js';
+import { execute, Session } from '../../chaos/programs.js';
+import type { Argv } from '../../chaos/programs.js';
 import { clientNamespace } from '../../../src/api/directory/cluster.js';
 import { verdictOf } from '../../../src/api/admin/protection.js';
 import { repositoryRoot } from '../../../src/lib/root.js';

@@ -9,9 +9,9 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { execute, outputOf, Session } from '../../../cluster/chaos/programs.js';
-import type { Argv } from '../../../cluster/chaos/programs.js';
-import { idsIn, postgres, ssh } from '../../../cluster/chaos/workloads.js';
+import { execute, outputOf, Session } from '../../chaos/programs.js';
+import type { Argv } from '../../chaos/programs.js';
+import { idsIn, postgres, ssh } from '../../chaos/workloads.js';
 import { clientNamespace, nodePaths } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
@@ -242,9 +242,7 @@ async function bootRescue(t: Test, shop: Shop): Promise<void> {
 }
 
 async function startDebian(t: Test): Promise<LiveCluster> {
-  execFileSync(join(repositoryRoot, 'cluster/setup'), [
-    join(repositoryRoot, 'cluster/chaos/client-packages'),
-  ]);
+  execFileSync(join(repositoryRoot, 'cluster/setup'), [join(repositoryRoot, 'test/chaos/client-packages')]);
   const builder = join(repositoryRoot, 'cluster/image/build');
   const image = execFileSync(builder, ['--kernel', 'generic'], { encoding: 'utf8' }).trim();
   const cluster = await LiveCluster.initBy(

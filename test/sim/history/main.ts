@@ -22,7 +22,7 @@ const replaced = [
   'hosts/ssh',
   'api/archive/ask-repository',
   'daemon/archive/job',
-  'adapters/snapshot/archive-tool',
+  'adapters/archive/archive-tool',
 ];
 
 registerHooks({

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 import type { Test } from 'tap';
 
-import type { Session } from '../../../cluster/chaos/programs.js';
+import type { Session } from '../../chaos/programs.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import type { Site } from './site.js';

@@ -1,7 +1,7 @@
 /** What the small guest of `make test` does on a network and on its disk. */
 import { join } from 'node:path';
 
-import { ssh } from '../../../cluster/chaos/workloads.js';
+import { ssh } from '../../chaos/workloads.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { falcon } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';

@@ -4,9 +4,9 @@ import { truncateSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 
-import { outputOf, Session } from '../../../cluster/chaos/programs.js';
-import type { Argv } from '../../../cluster/chaos/programs.js';
-import { ssh } from '../../../cluster/chaos/workloads.js';
+import { outputOf, Session } from '../../chaos/programs.js';
+import type { Argv } from '../../chaos/programs.js';
+import { ssh } from '../../chaos/workloads.js';
 import { oneEmulated, qemuArguments } from '../../../src/adapters/qemu/qemu-arguments.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';

@@ -1,9 +1,9 @@
 /** A VM whose disks are buffers. It sends real backup streams, and remembers what each one held. */
 import type { Writable } from 'node:stream';
 
-import { BackupSender } from '../../../src/adapters/snapshot/archive-stream.js';
-import type { ChunkDigests } from '../../../src/adapters/snapshot/delta-reference.js';
-import { qcow2Writer } from '../../../src/adapters/snapshot/image-writer.js';
+import { BackupSender } from '../../../src/adapters/archive/archive-stream.js';
+import type { ChunkDigests } from '../../../src/adapters/archive/delta-reference.js';
+import { qcow2Writer } from '../../../src/adapters/archive/image-writer.js';
 import { unknownHistory } from '../../../src/guest/disk-changes.js';
 import { pump } from '../../../src/operations/archive/archive-store.js';
 import { Catalog } from '../../../src/operations/archive/catalog.js';

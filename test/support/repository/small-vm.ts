@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import type { qcow2Writer } from '../../../src/adapters/snapshot/image-writer.js';
-import { Qcow2Builder } from '../../../src/adapters/snapshot/qcow2-builder.js';
+import type { qcow2Writer } from '../../../src/adapters/archive/image-writer.js';
+import { Qcow2Builder } from '../../../src/adapters/archive/qcow2-builder.js';
 import type { Point } from '../../../src/operations/archive/catalog.js';
 import { ModelVm } from './model-vm.js';
 

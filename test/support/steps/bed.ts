@@ -1,8 +1,8 @@
 /** A real cluster with a client that writes over one connection, and one that waits for a queue. Steps take it, so that they share one boot. */
 import type { Test } from 'tap';
 
-import { WaitingClient } from '../../../cluster/chaos/waiting-client.js';
-import { redis } from '../../../cluster/chaos/workloads.js';
+import { WaitingClient } from '../../chaos/waiting-client.js';
+import { redis } from '../../chaos/workloads.js';
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import { reach } from '../../../cluster/demo/stage.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';

@@ -3,10 +3,10 @@ import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { Session } from '../../../cluster/chaos/programs.js';
+import { Session } from '../../chaos/programs.js';
 import { reach } from '../../../cluster/demo/stage.js';
-import { hang } from '../../../cluster/faults/gray-faults.js';
-import { fillVolume } from '../../../cluster/faults/volumes.js';
+import { hang } from '../../faults/gray-faults.js';
+import { fillVolume } from '../../faults/volumes.js';
 import { timeoutOf } from '../../../src/api/config/timeouts.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';

@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { hang, slowDown } from '../../../cluster/faults/gray-faults.js';
+import { hang, slowDown } from '../../faults/gray-faults.js';
 import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';

@@ -1,7 +1,7 @@
-/** Replaces src/adapters/snapshot/archive-tool.ts: it looks for qemu-img once, and not before each point. */
-import { requireBackupTools as requireReal } from '../../../../src/adapters/snapshot/archive-tool.js';
+/** Replaces src/adapters/archive/archive-tool.ts: it looks for qemu-img once, and not before each point. */
+import { requireBackupTools as requireReal } from '../../../../src/adapters/archive/archive-tool.js';
 
-export * from '../../../../src/adapters/snapshot/archive-tool.js';
+export * from '../../../../src/adapters/archive/archive-tool.js';
 
 requireReal();
 

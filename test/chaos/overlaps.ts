@@ -7,10 +7,9 @@ import { LockFile } from '../../src/hosts/lock-file.js';
 import { signal } from '../../src/lib/processes.js';
 import { splitQuoted } from '../../src/lib/shell.js';
 import type { Health } from '../../src/operations/observe/health.js';
-import type { Action } from './actions.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './limits.js';
-import type { Step } from './step.js';
+import type { Action, Step } from './step.js';
 
 type Line = readonly [name: string, args: readonly string[]];
 

@@ -8,10 +8,9 @@ import { nodePaths } from '../../src/api/directory/cluster.js';
 import { canDelayLinks, delayLink, slowDown } from '../faults/gray-faults.js';
 import type { Cable, Repair } from '../faults/gray-faults.js';
 import { fillVolume, freezeVolume } from '../faults/volumes.js';
-import type { Action } from './actions.js';
 import { limits } from './limits.js';
 import { Session } from './programs.js';
-import type { Step } from './step.js';
+import type { Action, Step } from './step.js';
 
 type Ending = Repair | (() => Promise<void>);
 

@@ -17,23 +17,7 @@ import { overlapAction } from './overlaps.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import { pathActions } from './paths.js';
 import { sharedCauseActions } from './shared-causes.js';
-import type { Step, Testbed } from './step.js';
-
-export interface Action {
-  readonly name: string;
-  /**
-   * It stops a member or the guest, or marks a host faulty, so a verdict read while it runs may be out of date
-   * by the time a host has been killed. A host dies right after such an action, and in the middle of any other.
-   */
-  readonly lowersTolerance?: true;
-  /** It is also run while one member is stopped or dead. */
-  readonly worksDegraded?: true;
-  /** Each host needs file systems of its own. */
-  readonly needsVolumes?: true;
-  perform(step: Step): Promise<unknown>;
-  /** What the operator does afterwards, once any host that dies after the action has died. */
-  repair?(bed: Testbed): Promise<void>;
-}
+import type { Action, Step } from './step.js';
 
 const sectorsPerMiB = 2048;
 

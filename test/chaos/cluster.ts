@@ -10,7 +10,7 @@ import { withHosts } from '../../src/hosts/open-cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
-import { seconds } from '../demo/stage.js';
+import { seconds } from '../../cluster/demo/stage.js';
 import { SlowFsync } from '../faults/slow-fsync.js';
 import { isVolume, mountVolume } from '../faults/volumes.js';
 import { execute, outputOf } from './programs.js';

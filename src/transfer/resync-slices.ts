@@ -11,7 +11,7 @@ import type { RoundFigures } from '../ports/data-plane.js';
 import type { ExtentRun } from '../wire/disk-history.js';
 import type { TransferRecord } from './types.js';
 
-export class RepairSlices {
+export class ResyncSlices {
   private readonly due = new Map<NodeId, { readonly slice: number; readonly done: TransferRecord | null }>();
 
   /** Starts a full comparison of the peer's disks, split over `count` resyncs. With 0, one does it all. */

@@ -1,7 +1,7 @@
 /** One long-lived connection that writes until it is closed or breaks. It never reconnects. */
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
-import { seconds } from '../demo/stage.js';
+import { seconds } from '../../cluster/demo/stage.js';
 import type { Session } from './programs.js';
 import type { RunState } from './run-state.js';
 import { idsIn } from './workloads.js';

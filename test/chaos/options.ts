@@ -5,7 +5,7 @@ import { FalconError } from '../../src/lib/errors.js';
 import { backupSettings } from '../../src/lib/release-mode.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 import { actions } from './actions.js';
-import type { Action } from './actions.js';
+import type { Action } from './step.js';
 import { guests } from './guests.js';
 import type { Guest } from './guests.js';
 

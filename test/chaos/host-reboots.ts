@@ -4,10 +4,9 @@ import { withHosts } from '../../src/hosts/open-cluster.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { exitCodes } from '../../src/lib/errors.js';
-import type { Action } from './actions.js';
 import { limits } from './limits.js';
 import { Session } from './programs.js';
-import type { Step, Testbed } from './step.js';
+import type { Action, Step, Testbed } from './step.js';
 
 /** What the unit does when its host shuts down. Then the host's other processes end, and it is absent. */
 export async function shutDownHost({ cluster, run }: Testbed, node: string): Promise<void> {

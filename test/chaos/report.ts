@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { StatusRow } from '../../src/api/admin/status.js';
-import { seconds } from '../demo/stage.js';
+import { seconds } from '../../cluster/demo/stage.js';
 import type { Checker } from './checker.js';
 import type { Options } from './options.js';
 

@@ -8,14 +8,13 @@ import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { onlyWaitingAction, rebootAction, verifyDisksAction } from './actions.js';
-import type { Action } from './actions.js';
 import { backupFsyncAction, failStarts, shutDownHost } from './host-reboots.js';
 import { limits } from './limits.js';
 import type { Options } from './options.js';
 import { overlapAction } from './overlaps.js';
 import { StepAborted } from './run-state.js';
 import { sharedCauseActions } from './shared-causes.js';
-import type { Step, Testbed } from './step.js';
+import type { Action, Step, Testbed } from './step.js';
 
 interface Death {
   readonly role: 'primary' | 'backup';

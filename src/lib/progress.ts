@@ -1,9 +1,9 @@
 /** Progress reports and cancellation for long steps: a meter on a terminal, and elsewhere lines that come ever more rarely. */
-import { bounds } from '../lib/bounds.js';
-import type { Interrupt } from '../lib/interrupt.js';
-import type { Meter, ProgressOutput, Reading, StepStatus } from '../lib/step-status.js';
-import { monotonicMs } from '../lib/time.js';
-import { formatBytes, formatDuration } from '../lib/units.js';
+import { bounds } from './bounds.js';
+import type { Interrupt } from './interrupt.js';
+import type { Meter, ProgressOutput, Reading, StepStatus } from './step-status.js';
+import { monotonicMs } from './time.js';
+import { formatBytes, formatDuration } from './units.js';
 
 const uninterrupted = { signal: null, check: (): void => undefined };
 

@@ -1,7 +1,7 @@
 /** `sync --whole` in slices, as the source decides it. */
 import t from 'tap';
 
-import { extentsOfSlice } from '../../src/transfer/repair-slices.js';
+import { extentsOfSlice } from '../../src/transfer/resync-slices.js';
 import type { SessionEffect } from '../../src/transfer/types.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';

@@ -23,3 +23,19 @@ export interface Step extends Testbed {
   readonly someBackup: string;
   readonly someMember: string;
 }
+
+export interface Action {
+  readonly name: string;
+  /**
+   * It stops a member or the guest, or marks a host faulty, so a verdict read while it runs may be out of date
+   * by the time a host has been killed. A host dies right after such an action, and in the middle of any other.
+   */
+  readonly lowersTolerance?: true;
+  /** It is also run while one member is stopped or dead. */
+  readonly worksDegraded?: true;
+  /** Each host needs file systems of its own. */
+  readonly needsVolumes?: true;
+  perform(step: Step): Promise<unknown>;
+  /** What the operator does afterwards, once any host that dies after the action has died. */
+  repair?(bed: Testbed): Promise<void>;
+}

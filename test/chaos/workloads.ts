@@ -1,5 +1,5 @@
 /** What clients write, and what they wait for. The server draws every id, so no replay can reproduce a lost write. */
-import { databaseArguments } from '../demo/askers.js';
+import { databaseArguments } from '../../cluster/demo/askers.js';
 import type { WriteKind } from './checker.js';
 import type { Argv } from './programs.js';
 import type { Waiting } from './waiting-client.js';

@@ -2,8 +2,7 @@
 import { answered } from '../../src/operations/replicas.js';
 import { cutOneWay, failSwitch } from '../faults/gray-faults.js';
 import type { Repair } from '../faults/gray-faults.js';
-import type { Action } from './actions.js';
-import type { Step } from './step.js';
+import type { Action, Step } from './step.js';
 
 async function failPath(step: Step, name: string, inject: (node: string) => Repair): Promise<void> {
   const { cluster, clients, random, run } = step;

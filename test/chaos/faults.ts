@@ -12,10 +12,9 @@ import { answered } from '../../src/operations/replicas.js';
 import { cutOneWay, cutReplication, hang } from '../faults/gray-faults.js';
 import type { Cable, Repair } from '../faults/gray-faults.js';
 import { fillVolume, freezeVolume } from '../faults/volumes.js';
-import type { Action } from './actions.js';
 import { limits } from './limits.js';
 import { execute, outputOf } from './programs.js';
-import type { Step } from './step.js';
+import type { Action, Step } from './step.js';
 
 interface Victim {
   readonly status: ReplicaStatus;

@@ -1,7 +1,7 @@
 /** The VM as its users see it, from the clients' network namespace. */
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
-import { reach } from '../demo/stage.js';
+import { reach } from '../../cluster/demo/stage.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './limits.js';
 import { execute, outputOf, Session } from './programs.js';

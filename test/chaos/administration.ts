@@ -4,11 +4,10 @@ import { join } from 'node:path';
 import { findDaemon, runHostScript, tapWatchArguments } from '../../src/api/host/lifecycle.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import type { Action } from './actions.js';
 import { failStarts } from './host-reboots.js';
 import { limits } from './limits.js';
 import { outputOf, Session } from './programs.js';
-import type { Step } from './step.js';
+import type { Action, Step } from './step.js';
 
 async function crashDaemons(step: Step, nodes: readonly string[]): Promise<void> {
   const { cluster, random, run } = step;
