@@ -33,6 +33,7 @@ export default tseslint.config(
         { considerDefaultExhaustiveForUnions: true },
       ],
       '@typescript-eslint/consistent-type-imports': 'error',
+      '@typescript-eslint/no-unused-vars': ['error', { ignoreUsingDeclarations: true }],
       '@typescript-eslint/explicit-module-boundary-types': 'error',
       '@typescript-eslint/restrict-template-expressions': [
         'error',
@@ -42,6 +43,11 @@ export default tseslint.config(
         'error',
         { selector: 'ExportDefaultDeclaration', message: 'Exports have names.' },
         { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
+        {
+          selector:
+            "TryStatement > .finalizer[body.length=1] > ExpressionStatement > CallExpression:matches([callee.name=/^clear(Timeout|Interval)$/], [callee.object.name='interrupt'])",
+          message: 'Declare it with `using`.',
+        },
         ...inPattern('ArrayExpression[elements.length=0]', '[] matches any array. Use { length: 0 }.'),
         ...inPattern(
           'Literal:matches([value=/^PROTECTED/], [regex.pattern=/^PROTECTED/])',

@@ -7,13 +7,12 @@ export async function runBenchmark(
   interrupt: Interrupt,
   main: () => Promise<void>,
 ): Promise<void> {
+  using _interrupt = interrupt;
   try {
     if (process.getuid?.() !== 0) throw new FalconError('START_FAILED', 'network namespaces need root');
     await main();
   } catch (error) {
     process.stderr.write(`${formatError(error, name)}\n`);
     process.exitCode = asFalconError(error).exit;
-  } finally {
-    interrupt.dispose();
   }
 }

@@ -25,21 +25,17 @@ const command: Command = {
   },
   async run(directory, options) {
     const place = loadCluster(directory);
-    const interrupt = new Interrupt();
-    try {
-      const launched = await launch(directory, options.value('only'), interrupt, { out, say });
-      if (!options.flag('foreground')) return exitCodes.ok;
-      await stay(launched, interrupt);
-      await takeBack(
-        place,
-        launched.map(({ node }) => node),
-        say,
-      );
-      interrupt.check();
-      throw new FalconError('START_FAILED', 'all daemons have exited');
-    } finally {
-      interrupt.dispose();
-    }
+    using interrupt = new Interrupt();
+    const launched = await launch(directory, options.value('only'), interrupt, { out, say });
+    if (!options.flag('foreground')) return exitCodes.ok;
+    await stay(launched, interrupt);
+    await takeBack(
+      place,
+      launched.map(({ node }) => node),
+      say,
+    );
+    interrupt.check();
+    throw new FalconError('START_FAILED', 'all daemons have exited');
   },
 };
 

@@ -10,7 +10,7 @@ import { getSystemErrorName } from 'node:util';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { loadNative } from './addon/native.js';
 
-export interface Lock {
+export interface Lock extends Disposable {
   /** May be called again. */
   release(): void;
 }
@@ -35,6 +35,9 @@ export function takeLock(path: string, { anyOwner = false } = {}): Lock | null {
 function held(fd: number): Lock {
   let open = true;
   return {
+    [Symbol.dispose]() {
+      this.release();
+    },
     release() {
       if (open) closeSync(fd);
       open = false;

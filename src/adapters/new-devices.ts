@@ -2,17 +2,7 @@
  * Whether this host can take a new disk or NIC. The rehearsal reports the objections. The daemon enforces them when it
  * accepts the device, since the host may have changed after the rehearsal.
  */
-import {
-  accessSync,
-  closeSync,
-  constants,
-  existsSync,
-  ftruncateSync,
-  openSync,
-  rmSync,
-  statfsSync,
-  statSync,
-} from 'node:fs';
+import { accessSync, constants, existsSync, ftruncateSync, rmSync, statfsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
@@ -21,6 +11,7 @@ import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { NewDevices } from '../lib/hardware.js';
+import { openFile } from '../lib/open-file.js';
 import { bridgesHere } from './host/bridge.js';
 import { beginsEmpty, sizeOf } from './disks/disk-files.js';
 import { whyNotCreated } from './disks/missing-image.js';
@@ -70,14 +61,12 @@ export function sizeObjection({ path, bytes }: DiskPlace): string | null {
   const { bavail, bsize } = statfsSync(directory);
   if (bavail * bsize < bounds.volumeReserveBytes) return `${directory} is full`;
   const trial = join(directory, `.falcon-trial-${process.pid}`);
-  const file = openSync(trial, 'wx', 0o600);
+  using file = openFile(trial, 'wx', 0o600);
   try {
     rmSync(trial);
-    ftruncateSync(file, bytes);
+    ftruncateSync(file.fd, bytes);
     return null;
   } catch (error) {
     return `${directory} cannot hold a file of ${bytes / mebibyte} MiB: ${messageOf(error)}`;
-  } finally {
-    closeSync(file);
   }
 }

@@ -101,20 +101,16 @@ export class DiskSession {
   /** The disks as they are now, also while the guest runs. Errors: BACKUP_REFUSED while a backup reads them. */
   async examine(): Promise<DiskState> {
     // A backup gets its history through the same file.
-    const lock = this.lockArchive();
-    try {
-      if (!(await this.host.fate()).running)
-        return this.stateOf(examineStopped(this.directory, disksOf(this.host)).history);
-      const answer = await this.host
-        .ask('disk-history', { since: 0 }, { timeoutMs: bounds.adminSlowMs })
-        .catch(() => null);
-      if (answer === null) return this.stateOf(null);
-      const history: unknown = JSON.parse(readFileSync(answer.path, 'utf8'));
-      rmSync(answer.path);
-      return this.stateOf(isDiskHistory(history) ? history : null);
-    } finally {
-      lock.release();
-    }
+    using _lock = this.lockArchive();
+    if (!(await this.host.fate()).running)
+      return this.stateOf(examineStopped(this.directory, disksOf(this.host)).history);
+    const answer = await this.host
+      .ask('disk-history', { since: 0 }, { timeoutMs: bounds.adminSlowMs })
+      .catch(() => null);
+    if (answer === null) return this.stateOf(null);
+    const history: unknown = JSON.parse(readFileSync(answer.path, 'utf8'));
+    rmSync(answer.path);
+    return this.stateOf(isDiskHistory(history) ? history : null);
   }
 
   /** Also while the guest runs. Errors: DISK_FAILED. */

@@ -40,6 +40,7 @@ import { boundsOf } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
+import { openFile } from '../lib/open-file.js';
 import { repositoryRoot } from '../lib/root.js';
 import { monotonicMs } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
@@ -80,22 +81,18 @@ export async function launch(
       'HOST_WRONG',
       `${away.name} has the address ${away.address}, and this host has not`,
     );
-  const lock = await waitForLock(place, interrupt);
-  try {
-    await refuseSecondStart(place, nodes);
-    for (const { name } of nodes) refuseStandbyStart(nodePaths(place.directory, name).directory);
-    // Here and not by each daemon, which has to answer soon.
-    const { vm } = place.config;
-    if (vm.kind === 'qemu' && nodes.some((node) => node.vm)) guestFiles(vm, true);
-    const launched = await start(place, nodes, interrupt, say);
-    for (const { node, child } of launched) {
-      out(`${node.name}: process ${child.pid ?? 0}`);
-      child.unref();
-    }
-    return launched;
-  } finally {
-    lock.release();
+  using _lock = await waitForLock(place, interrupt);
+  await refuseSecondStart(place, nodes);
+  for (const { name } of nodes) refuseStandbyStart(nodePaths(place.directory, name).directory);
+  // Here and not by each daemon, which has to answer soon.
+  const { vm } = place.config;
+  if (vm.kind === 'qemu' && nodes.some((node) => node.vm)) guestFiles(vm, true);
+  const launched = await start(place, nodes, interrupt, say);
+  for (const { node, child } of launched) {
+    out(`${node.name}: process ${child.pid ?? 0}`);
+    child.unref();
   }
+  return launched;
 }
 
 /** Two replicas may be brought back at the same time: one is started after the other. */
@@ -198,20 +195,16 @@ function spawnDaemon(directory: string, node: NodeConfig, adopts: boolean): Laun
   const program = resolve(process.env['FALCON_DAEMON'] ?? join(repositoryRoot, 'dist/src/daemon/main.js'));
   const daemon = daemonCommand(program, directory, node.name);
   const [file = '', ...args] = node.netns === null ? daemon : ['ip', 'netns', 'exec', node.netns, ...daemon];
-  const log = openSync(paths.log, 'a', 0o600);
+  using log = openFile(paths.log, 'a', 0o600);
   const record = { level: 30, time: Date.now(), node: node.name, msg: startRecord };
-  writeSync(log, `${JSON.stringify(record)}\n`);
-  const logStart = fstatSync(log).size;
-  try {
-    const env = { ...process.env, UV_THREADPOOL_SIZE: String(bounds.storageThreads) };
-    const child = spawn(file, args, { stdio: ['ignore', log, log], detached: true, cwd: directory, env });
-    const started: Launched = { node, child, adopts, log: paths.log, logStart, ended: null };
-    child.once('error', (error) => (started.ended = messageOf(error)));
-    child.once('exit', (code, by) => (started.ended = `ended with ${code ?? by}`));
-    return started;
-  } finally {
-    closeSync(log);
-  }
+  writeSync(log.fd, `${JSON.stringify(record)}\n`);
+  const logStart = fstatSync(log.fd).size;
+  const env = { ...process.env, UV_THREADPOOL_SIZE: String(bounds.storageThreads) };
+  const child = spawn(file, args, { stdio: ['ignore', log.fd, log.fd], detached: true, cwd: directory, env });
+  const started: Launched = { node, child, adopts, log: paths.log, logStart, ended: null };
+  child.once('error', (error) => (started.ended = messageOf(error)));
+  child.once('exit', (code, by) => (started.ended = `ended with ${code ?? by}`));
+  return started;
 }
 
 function spawnTapWatch(directory: string, node: string): void {

@@ -1,5 +1,5 @@
 /** What the unit runs to stop its replica, and afterwards. */
-import { closeSync, constants, openSync, writeSync } from 'node:fs';
+import { constants, writeSync } from 'node:fs';
 
 import type { NodeConfig } from '../api/config/config.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
@@ -7,6 +7,7 @@ import { hasGuest, noGuest, refuseSecondStart, stopKeepingGuests } from '../api/
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, formatError } from '../lib/errors.js';
+import { openFile } from '../lib/open-file.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { LocalHost, tidyHost } from './local-host.js';
 import { stopReason } from './unit.js';
@@ -59,12 +60,8 @@ async function untilReady(host: LocalHost, reason: StopReason, tell: Say): Promi
 /** A host without a console, or with one that is stuck, does without. */
 function toConsole(line: string): void {
   try {
-    const file = openSync('/dev/console', constants.O_WRONLY | constants.O_NOCTTY | constants.O_NONBLOCK);
-    try {
-      writeSync(file, `${line}\n`);
-    } finally {
-      closeSync(file);
-    }
+    using file = openFile('/dev/console', constants.O_WRONLY | constants.O_NOCTTY | constants.O_NONBLOCK);
+    writeSync(file.fd, `${line}\n`);
   } catch (error) {
     if (errnoOf(error) === null) throw error;
   }

@@ -83,6 +83,10 @@ export class HostSession {
     channel?.abort();
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   /** Ends the session in order. It waits a moment for the program to exit, which a step under way may delay. */
   async finish(): Promise<void> {
     const { channel } = this;

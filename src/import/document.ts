@@ -1,21 +1,18 @@
 /** Reads a small text file that the operator names, in the encodings that editors and shells save. */
-import { closeSync, openSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { openFile } from '../lib/open-file.js';
 
 /** Reads at most `maxBytes` + 1 bytes, also from a pipe. null: the file is larger. Errors: USAGE. */
 export function readSmallFile(path: string, maxBytes: number = bounds.importDocumentMaxBytes): Buffer | null {
   const buffer = Buffer.alloc(maxBytes + 1);
   let length = 0;
   try {
-    const file = openSync(path, 'r');
-    try {
-      for (let read = 1; read > 0 && length < buffer.length; length += read)
-        read = readSync(file, buffer, length, buffer.length - length, null);
-    } finally {
-      closeSync(file);
-    }
+    using file = openFile(path, 'r');
+    for (let read = 1; read > 0 && length < buffer.length; length += read)
+      read = readSync(file.fd, buffer, length, buffer.length - length, null);
   } catch (error) {
     throw new FalconError('USAGE', `${path} cannot be read: ${messageOf(error)}`, { cause: error });
   }

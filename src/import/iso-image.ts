@@ -2,10 +2,9 @@
  * The one check of an operator's ISO image: that it is complete, and which firmware can boot it.
  * The formats are ECMA-119 (ISO 9660), ECMA-167 (UDF) and El Torito.
  */
-import { closeSync, openSync } from 'node:fs';
-
 import { FalconError, messageOf } from '../lib/errors.js';
 import { hasBootSignature, readAt, sectorBytes } from '../lib/file-kinds.js';
+import { openFile } from '../lib/open-file.js';
 import { identify } from './inputs.js';
 import { espScanBytes, loaderArchitectures } from './partitions.js';
 import { refuse } from './refusal.js';
@@ -45,9 +44,9 @@ export function checkIso(file: NamedFile): CheckedIso {
   if (found.kind === 'compressed' || found.kind === 'archive')
     refuse(`${label} is packed with ${found.format}; unpack it first`);
   if (found.kind !== 'iso') refuse(`${label} is not an ISO image`);
-  const fd = openSync(path, 'r');
+  using image = openFile(path, 'r');
   try {
-    const read: Read = (offset, bytes) => readAt(fd, offset, bytes);
+    const read: Read = (offset, bytes) => readAt(image.fd, offset, bytes);
     const entries = bootEntries(read);
     const end = Math.max(
       isoBytes(read),
@@ -61,8 +60,6 @@ export function checkIso(file: NamedFile): CheckedIso {
   } catch (error) {
     if (error instanceof FalconError) throw error;
     return refuse(`${label} cannot be read: ${messageOf(error)}`, error);
-  } finally {
-    closeSync(fd);
   }
 }
 

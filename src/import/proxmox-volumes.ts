@@ -38,6 +38,10 @@ export class ProxmoxVolumes {
     for (const volume of this.activated.splice(0)) says('lvchange', '--activate', 'n', volume);
   }
 
+  [Symbol.dispose](): void {
+    this.release();
+  }
+
   /** Proxmox VE deactivates a stopped VM's logical volumes. A template's are also marked to be skipped. */
   private activate(path: string): void {
     const volume = /^\/dev\/(\w[\w.+-]*\/\w[\w.+-]*)$/.exec(path)?.[1];

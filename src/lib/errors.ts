@@ -320,6 +320,8 @@ const storageErrnos = ['EIO', 'ENOSPC', 'EDQUOT', 'EROFS'];
 /** Any thrown value as a FalconError: what is none of ours becomes STORAGE_FAILED or INTERNAL. */
 export function asFalconError(error: unknown): FalconError {
   if (error instanceof FalconError) return error;
+  // A `using` resource failed to close after a failure: the first failure is the cause.
+  if (error instanceof SuppressedError) return asFalconError(error.suppressed);
   const code = storageErrnos.includes(errnoOf(error) ?? '') ? 'STORAGE_FAILED' : 'INTERNAL';
   return new FalconError(code, messageOf(error), { cause: error });
 }

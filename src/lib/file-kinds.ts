@@ -1,5 +1,7 @@
 /** Recognises a file by its content. Extensions mislead: a cloud image named `.img` is often qcow2. */
-import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
+import { fstatSync, readSync } from 'node:fs';
+
+import { openFile } from './open-file.js';
 
 /** Disk image formats, by the names of QEMU's block drivers. `vpc` is VHD. */
 export const imageFormats = [
@@ -70,21 +72,17 @@ const signatures: readonly (readonly [offset: number, signature: string, kind: F
 
 /** `path` is a regular file or a block device. Errors: those of the file system. */
 export function identifyFile(path: string): FileKind {
-  const file = openSync(path, 'r');
-  try {
-    const head = readAt(file, 0, headBytes);
-    const { size } = fstatSync(file);
-    const hasAt = (offset: number, signature: string): boolean =>
-      head.toString('latin1', offset, offset + signature.length) === signature;
-    const known = signatures.find(([offset, signature]) => hasAt(offset, signature));
-    if (known !== undefined) return known[2];
-    // A fixed-size VHD is a raw disk with a footer.
-    if (size > sectorBytes && readAt(file, size - sectorBytes, 8).toString('latin1') === 'conectix')
-      return image('vpc');
-    return identifyUnsigned(head, size);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, 'r');
+  const head = readAt(file.fd, 0, headBytes);
+  const { size } = fstatSync(file.fd);
+  const hasAt = (offset: number, signature: string): boolean =>
+    head.toString('latin1', offset, offset + signature.length) === signature;
+  const known = signatures.find(([offset, signature]) => hasAt(offset, signature));
+  if (known !== undefined) return known[2];
+  // A fixed-size VHD is a raw disk with a footer.
+  if (size > sectorBytes && readAt(file.fd, size - sectorBytes, 8).toString('latin1') === 'conectix')
+    return image('vpc');
+  return identifyUnsigned(head, size);
 }
 
 export function hasBootSignature(head: Buffer): boolean {

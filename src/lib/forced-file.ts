@@ -1,9 +1,7 @@
 /** Small files that are on disk when the call returns, and records that are kept in them. */
 import {
-  closeSync,
   existsSync,
   fsyncSync,
-  openSync,
   readFileSync,
   renameSync,
   statSync,
@@ -14,16 +12,13 @@ import { open, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import { errnoOf, FalconError, messageOf } from './errors.js';
+import { openFile } from './open-file.js';
 
 /** `flags`: `wx` for a file that must be new. Errors: those of the file system. */
 export function writeForced(path: string, text: string | Uint8Array, flags: 'w' | 'wx' | 'r+'): void {
-  const file = openSync(path, flags, 0o600);
-  try {
-    writeFileSync(file, text);
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, flags, 0o600);
+  writeFileSync(file.fd, text);
+  fsyncSync(file.fd);
 }
 
 /**
@@ -57,12 +52,8 @@ export async function replaceFileAsync(path: string, text: string | Uint8Array):
 
 /** The names in it, and their absence, survive a power cut. */
 export function syncDirectory(path: string): void {
-  const directory = openSync(path, 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
+  using directory = openFile(path, 'r');
+  fsyncSync(directory.fd);
 }
 
 const sectorBytes = 512;
@@ -98,12 +89,8 @@ function sectorOf(line: string): Buffer {
 
 /** What others have written to the file is on disk then. `flags`: `r` for a directory. */
 export async function forceFile(path: string, flags: 'r' | 'r+' = 'r+'): Promise<void> {
-  const file = await open(path, flags);
-  try {
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, flags);
+  await file.sync();
 }
 
 /** null: there is no such file. Errors: CONFIG_UNREADABLE. */

@@ -48,4 +48,8 @@ export class Interrupt {
     process.off('SIGTERM', this.onSignal);
     process.off('SIGHUP', this.onSignal);
   }
+
+  [Symbol.dispose](): void {
+    this.dispose();
+  }
 }

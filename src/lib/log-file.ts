@@ -45,13 +45,9 @@ export class BoundedLog {
   reopen(redirect: (file: number) => void): Promise<void> {
     return this.tasks.run(async () => {
       if (this.path === null) return;
-      const file = await open(this.path, 'a', 0o600);
-      try {
-        redirect(file.fd);
-        this.written = (await file.stat()).size;
-      } finally {
-        await file.close();
-      }
+      await using file = await open(this.path, 'a', 0o600);
+      redirect(file.fd);
+      this.written = (await file.stat()).size;
     });
   }
 

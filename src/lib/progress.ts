@@ -39,12 +39,8 @@ export class Progress {
 
   /** Reports `line` until `work` ends. */
   async during<T>(line: string, work: Promise<T>): Promise<T> {
-    const timer = setInterval(() => this.report(line), bounds.pollMs);
-    try {
-      return await work;
-    } finally {
-      clearInterval(timer);
-    }
+    using _timer = setInterval(() => this.report(line), bounds.pollMs);
+    return await work;
   }
 
   private meterOf({ step, bytes, ofBytes }: Reading, now: number): Meter {

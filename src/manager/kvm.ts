@@ -169,10 +169,6 @@ export async function moveMember(
   signal: AbortSignal,
 ): Promise<void> {
   if (signal.aborted) throw new FalconError('LEADERSHIP_LOST', 'nothing is done any more');
-  const session = new HostSession(reach);
-  try {
-    await session.request('move-member', order, bounds.adminDisksMs, signal);
-  } finally {
-    session.close();
-  }
+  using session = new HostSession(reach);
+  await session.request('move-member', order, bounds.adminDisksMs, signal);
 }

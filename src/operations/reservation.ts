@@ -20,10 +20,6 @@ export async function whileReserved<T>(
   work: () => Promise<T>,
 ): Promise<T> {
   await reserve(place, backup);
-  const timer = setInterval(() => void reserve(place, backup), bounds.backupKeepMs / renewalsPerTerm);
-  try {
-    return await work();
-  } finally {
-    clearInterval(timer);
-  }
+  using _timer = setInterval(() => void reserve(place, backup), bounds.backupKeepMs / renewalsPerTerm);
+  return await work();
 }

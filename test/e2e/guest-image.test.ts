@@ -82,15 +82,12 @@ async function boot(
 }
 
 async function within<T>(what: string, milliseconds: number, promise: Promise<T>): Promise<T> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`${what}: not after ${milliseconds} ms`)), milliseconds);
-  });
-  try {
-    return await Promise.race([promise, late]);
-  } finally {
-    clearTimeout(timer);
-  }
+  const late = Promise.withResolvers<never>();
+  using _timer = setTimeout(
+    () => late.reject(new Error(`${what}: not after ${milliseconds} ms`)),
+    milliseconds,
+  );
+  return await Promise.race([promise, late.promise]);
 }
 
 t.setTimeout(590_000);

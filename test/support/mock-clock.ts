@@ -43,6 +43,7 @@ export class MockClock {
         // A cancelled real timer serves as the handle, so that callers can use ref and unref.
         const handle = real.setTimeout(() => undefined, 1);
         real.clearTimeout(handle);
+        handle[Symbol.dispose] = () => cancel(handle);
         const delayMs = Math.max(ms, 1);
         const periodMs = repeats ? delayMs : null;
         this.timers.set(handle, { dueMs: this.nowMs + delayMs, periodMs, fire: () => callback(...args) });

@@ -3,7 +3,15 @@
  * contents of every cluster that the guest overwrites before it is released. qemu-nbd writes it, because
  * the guest's QEMU may open no files.
  */
-import { chmodSync, chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  mkdtempDisposableSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
@@ -153,19 +161,15 @@ export class ArchiveSnapshot {
     const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes}`];
     await new BackupTool('qemu-img', ['create', '-q', ...layout, image, String(disk.bytes)]).finish();
     // Under systemd QEMU has a private /tmp, but it shares /dev/shm.
-    const socketDirectory = mkdtempSync('/dev/shm/.falcon-backup-');
-    const socket = join(socketDirectory, 'nbd');
-    try {
-      this.servers.push(await serveImage(image, socket, ['--cache=unsafe']));
-      const { user } = this.source;
-      chmodSync(socket, 0o600);
-      if (user !== null) chownSync(socket, user, user);
-      chmodSync(socketDirectory, 0o711);
-      const discards = !statSync(this.source.disks[disk.index]!.path).isBlockDevice();
-      return await addFilter(this.monitor, disk, { socket, discards });
-    } finally {
-      rmSync(socketDirectory, { recursive: true, force: true });
-    }
+    using socketDirectory = mkdtempDisposableSync('/dev/shm/.falcon-backup-');
+    const socket = join(socketDirectory.path, 'nbd');
+    this.servers.push(await serveImage(image, socket, ['--cache=unsafe']));
+    const { user } = this.source;
+    chmodSync(socket, 0o600);
+    if (user !== null) chownSync(socket, user, user);
+    chmodSync(socketDirectory.path, 0o711);
+    const discards = !statSync(this.source.disks[disk.index]!.path).isBlockDevice();
+    return await addFilter(this.monitor, disk, { socket, discards });
   }
 }
 

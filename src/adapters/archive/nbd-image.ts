@@ -1,6 +1,6 @@
 /** An image that a private qemu-nbd serves, and the part of the NBD protocol that uses it one request at a time. */
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempDisposableSync } from 'node:fs';
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
@@ -22,8 +22,8 @@ export class NbdImage {
 
   /** Errors: BACKUP_FAILED, as of all methods. */
   static async open(image: string, format: string, options: readonly string[]): Promise<NbdImage> {
-    const socketDirectory = mkdtempSync(join('/dev/shm', '.falcon-backup-'));
-    const socket = join(socketDirectory, 'nbd');
+    using socketDirectory = mkdtempDisposableSync(join('/dev/shm', '.falcon-backup-'));
+    const socket = join(socketDirectory.path, 'nbd');
     let client: NbdImage | null = null;
     try {
       client = new NbdImage(await serveImage(image, socket, options, format), connect(socket));
@@ -32,8 +32,6 @@ export class NbdImage {
     } catch (error) {
       await client?.destroy();
       throw error;
-    } finally {
-      rmSync(socketDirectory, { recursive: true, force: true });
     }
   }
 

@@ -71,6 +71,10 @@ export class Qcow2Builder {
     closeSync(this.fd);
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   private add(cluster: number, store: () => bigint): void {
     const { clusterBytes } = this.layout;
     const at = cluster * qcow2.entryBytes;

@@ -34,28 +34,24 @@ export async function mergeLayers(
   layout: Layout,
   advance: Advance,
 ): Promise<void> {
-  const builder = new Qcow2Builder(path, layout);
+  using builder = new Qcow2Builder(path, layout);
   // Plain clusters are aligned, so each one between compressed ones would leave a gap.
   const rank = ({ cluster }: Source): number => Number(cluster.kind === 'plain');
-  try {
-    for (let table = 0; table < tableCount(layout); table++) {
-      const sources = [...visibleIn(layers, table).values()];
-      for (const { layer, cluster } of sources.sort(
-        (a, b) => rank(a) - rank(b) || a.cluster.index - b.cluster.index,
-      )) {
-        const { index, kind, start, length } = cluster;
-        const skip = start % sectorBytes;
-        if (kind === 'plain') builder.addPlain(index, layer.read(cluster));
-        else if (kind === 'compressed')
-          builder.addCompressed(index, layer.read({ start: start - skip, length: length + skip }), skip);
-        else if (layout.backing !== null) builder.addZero(index);
-        await advance(length);
-      }
+  for (let table = 0; table < tableCount(layout); table++) {
+    const sources = [...visibleIn(layers, table).values()];
+    for (const { layer, cluster } of sources.sort(
+      (a, b) => rank(a) - rank(b) || a.cluster.index - b.cluster.index,
+    )) {
+      const { index, kind, start, length } = cluster;
+      const skip = start % sectorBytes;
+      if (kind === 'plain') builder.addPlain(index, layer.read(cluster));
+      else if (kind === 'compressed')
+        builder.addCompressed(index, layer.read({ start: start - skip, length: length + skip }), skip);
+      else if (layout.backing !== null) builder.addZero(index);
+      await advance(length);
     }
-    builder.finish();
-  } finally {
-    builder.close();
   }
+  builder.finish();
 }
 
 /** An upper bound of what `mergeLayers` writes. Reads only metadata. */

@@ -2,17 +2,7 @@
  * A VM's disk images on one host, and the member's note about them (ports/disk-notes.ts). A missing image is
  * created, unless its storage may be unmounted. It is sparse, and is recorded as empty before it exists.
  */
-import {
-  closeSync,
-  existsSync,
-  ftruncateSync,
-  mkdirSync,
-  openSync,
-  readSync,
-  statSync,
-  truncateSync,
-  utimesSync,
-} from 'node:fs';
+import { existsSync, ftruncateSync, mkdirSync, readSync, statSync, truncateSync, utimesSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { decideDisruption } from '../../guest/disruptions.js';
@@ -23,6 +13,7 @@ import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
 import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
+import { openFile } from '../../lib/open-file.js';
 import type { DiskNote, DiskNotes, FileState, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
@@ -287,14 +278,10 @@ const beginningBytes = 1024 * 1024;
 
 /** No partition table and no file system begins there. */
 export function beginsEmpty(path: string): boolean {
-  const file = openSync(path, 'r');
-  try {
-    const bytes = new Uint8Array(beginningBytes);
-    readSync(file, bytes, 0, bytes.length, 0);
-    return bytes.every((byte) => byte === 0);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, 'r');
+  const bytes = new Uint8Array(beginningBytes);
+  readSync(file.fd, bytes, 0, bytes.length, 0);
+  return bytes.every((byte) => byte === 0);
 }
 
 /** Reading all of a large device would delay the start by minutes. */
@@ -307,12 +294,8 @@ function areBlank(disks: readonly DiskPlace[]): boolean {
 function makeImage({ path, bytes }: DiskPlace): void {
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
-    const file = openSync(path, 'wx', 0o600);
-    try {
-      ftruncateSync(file, bytes);
-    } finally {
-      closeSync(file);
-    }
+    using file = openFile(path, 'wx', 0o600);
+    ftruncateSync(file.fd, bytes);
   } catch (error) {
     throw new FalconError('DISK_FAILED', messageOf(error), { cause: error });
   }
@@ -343,18 +326,14 @@ export function requireSize({ path, bytes }: DiskPlace): void {
 }
 
 function isZero(path: string, from: number, to: number): boolean {
-  const file = openSync(path, 'r');
-  try {
-    const bytes = Buffer.alloc(beginningBytes);
-    const zero = Buffer.alloc(beginningBytes);
-    for (let at = from; at < to; at += bytes.length) {
-      const read = readSync(file, bytes, 0, Math.min(bytes.length, to - at), at);
-      if (bytes.compare(zero, 0, read, 0, read) !== 0) return false;
-    }
-    return true;
-  } finally {
-    closeSync(file);
+  using file = openFile(path, 'r');
+  const bytes = Buffer.alloc(beginningBytes);
+  const zero = Buffer.alloc(beginningBytes);
+  for (let at = from; at < to; at += bytes.length) {
+    const read = readSync(file.fd, bytes, 0, Math.min(bytes.length, to - at), at);
+    if (bytes.compare(zero, 0, read, 0, read) !== 0) return false;
   }
+  return true;
 }
 
 /** Of a file or a block device. Errors: DISK_FAILED. */
@@ -370,25 +349,21 @@ export function sizeOf(path: string): number {
 
 /** stat reports no size for a block device, so this searches for the last readable byte. */
 function deviceBytes(path: string): number {
-  const file = openSync(path, 'r');
-  try {
-    const canRead = (at: number): boolean => {
-      try {
-        return readSync(file, new Uint8Array(1), 0, 1, at) === 1;
-      } catch {
-        return false;
-      }
-    };
-    let [low, high] = [0, 2 ** 50];
-    while (low < high) {
-      const middle = Math.floor((low + high) / 2);
-      if (canRead(middle)) low = middle + 1;
-      else high = middle;
+  using file = openFile(path, 'r');
+  const canRead = (at: number): boolean => {
+    try {
+      return readSync(file.fd, new Uint8Array(1), 0, 1, at) === 1;
+    } catch {
+      return false;
     }
-    return low;
-  } finally {
-    closeSync(file);
+  };
+  let [low, high] = [0, 2 ** 50];
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (canRead(middle)) low = middle + 1;
+    else high = middle;
   }
+  return low;
 }
 
 function isNote(value: unknown): value is KeptNote {

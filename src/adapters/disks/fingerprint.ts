@@ -185,17 +185,13 @@ export async function sampleExtents(
     (_unused, at) => Math.floor(1.5 ** at) + at - 1,
   );
   const extents = ranks.filter((rank) => rank < stamps.length).map((rank) => byStamp.get(stamps[rank]!)!);
-  const device = await open(path, 'r');
-  try {
-    const samples: Sample[] = [];
-    for (const extent of new Set([0, ...extents])) {
-      const digest = await subtle.digest('SHA-256', await read(device, extent * mebibyte, mebibyte));
-      samples.push([extent, Buffer.from(digest).toString('hex')]);
-    }
-    return samples;
-  } finally {
-    await device.close();
+  await using device = await open(path, 'r');
+  const samples: Sample[] = [];
+  for (const extent of new Set([0, ...extents])) {
+    const digest = await subtle.digest('SHA-256', await read(device, extent * mebibyte, mebibyte));
+    samples.push([extent, Buffer.from(digest).toString('hex')]);
   }
+  return samples;
 }
 
 /** Extents are numbered through all disks. */
@@ -222,19 +218,15 @@ export class DeviceSampler {
 
   /** One round. `written`: the device's extents of 1 MiB that changed last. Returns the samples to record, newest first. */
   async next(samples: readonly Sample[], written: readonly number[]): Promise<readonly Sample[]> {
-    const device = await open(this.path, 'r');
-    try {
-      const kept: Sample[] = [];
-      for (const sample of [...this.candidates, ...samples]) {
-        const [offset, digest] = sample;
-        if (kept.some(([other]) => other === offset)) continue;
-        if (pageDigest(await read(device, offset, pageBytes)) === digest) kept.push(sample);
-      }
-      await this.compare(device, written);
-      return kept.slice(0, bounds.deviceSamplesMax);
-    } finally {
-      await device.close();
+    await using device = await open(this.path, 'r');
+    const kept: Sample[] = [];
+    for (const sample of [...this.candidates, ...samples]) {
+      const [offset, digest] = sample;
+      if (kept.some(([other]) => other === offset)) continue;
+      if (pageDigest(await read(device, offset, pageBytes)) === digest) kept.push(sample);
     }
+    await this.compare(device, written);
+    return kept.slice(0, bounds.deviceSamplesMax);
   }
 
   private async compare(device: FileHandle, written: readonly number[]): Promise<void> {

@@ -26,6 +26,7 @@ import type { DiskLayout } from '../../guest/record.js';
 import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { readRecord, replaceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
+import { openFile } from '../../lib/open-file.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { DiskIdentity } from './disk-identity.js';
@@ -221,19 +222,15 @@ function digestOfLog(disk: DiskPlace): string | null {
 }
 
 function* readLog(disk: DiskPlace): Generator<PageWrite> {
-  const file = openSync(logOf(disk), 'r');
-  try {
-    for (let at = 0, end = fstatSync(file).size; at < end;) {
-      const header = readPadded(file, at, headerBytes);
-      const [offset, length] = [Number(header.readBigUInt64LE(0)), header.readUInt32LE(8)];
-      const isZeros = header.readUInt32LE(12) === 1;
-      yield isZeros
-        ? { offset, zeros: length }
-        : { offset, content: readPadded(file, at + headerBytes, length) };
-      at += headerBytes + (isZeros ? 0 : length);
-    }
-  } finally {
-    closeSync(file);
+  using file = openFile(logOf(disk), 'r');
+  for (let at = 0, end = fstatSync(file.fd).size; at < end;) {
+    const header = readPadded(file.fd, at, headerBytes);
+    const [offset, length] = [Number(header.readBigUInt64LE(0)), header.readUInt32LE(8)];
+    const isZeros = header.readUInt32LE(12) === 1;
+    yield isZeros
+      ? { offset, zeros: length }
+      : { offset, content: readPadded(file.fd, at + headerBytes, length) };
+    at += headerBytes + (isZeros ? 0 : length);
   }
 }
 

@@ -6,12 +6,13 @@
  */
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { closeSync, lchownSync, lstatSync, openSync, rmSync } from 'node:fs';
+import { lchownSync, lstatSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import type { Server, Socket } from 'node:net';
 import { dirname } from 'node:path';
 
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { openFile } from '../../lib/open-file.js';
 import type { Domain } from './virsh.js';
 
 /** The name of a socket in the domain's private directory. */
@@ -42,14 +43,12 @@ export async function privateSocketOf(domain: Domain): Promise<PrivateSocket | n
 
 /** Both virsh and the daemon must have the feature, and distributions backport, so it is tried. */
 async function passesDescriptors(domain: Domain): Promise<boolean> {
-  const fd = openSync('/dev/null', 'r');
+  using file = openFile('/dev/null', 'r');
   try {
-    await domain.execute('query-version', {}, fd);
+    await domain.execute('query-version', {}, file.fd);
     return true;
   } catch {
     return false;
-  } finally {
-    closeSync(fd);
   }
 }
 

@@ -2,13 +2,13 @@
  * Changes the CD-ROM images and devices of a running QEMU. It is confined and unprivileged, so it gets each new
  * file as a descriptor. The guest's note (orphan.ts) records its devices for the next daemon.
  */
-import { closeSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { withImages } from '../../guest/media.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { mediaOf } from '../../lib/hardware.js';
+import { openFile } from '../../lib/open-file.js';
 import type { DeviceState, DriveImage, GuestDevices } from '../../ports/guest.js';
 import { resetIntents } from '../disks/write-intents.js';
 import { addedDevice, drivesInOrder } from './added-devices.js';
@@ -224,12 +224,8 @@ function withDrive(state: DeviceState, drive: DriveImage): DeviceState {
 }
 
 async function addFile(machine: Machine, path: string, flags: 'r' | 'r+'): Promise<FdSet> {
-  const fd = openSync(path, flags);
-  try {
-    return (await machine.executeWith(fd, 'add-fd', {})) as FdSet;
-  } finally {
-    closeSync(fd);
-  }
+  using file = openFile(path, flags);
+  return (await machine.executeWith(file.fd, 'add-fd', {})) as FdSet;
 }
 
 function pathOf(set: FdSet): string {

@@ -92,10 +92,6 @@ export async function sha256Of(path: string, onRead?: (bytes: number) => void): 
 }
 
 async function fsync(path: string): Promise<void> {
-  const file = await open(path, 'r');
-  try {
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, 'r');
+  await file.sync();
 }

@@ -60,15 +60,13 @@ export class QemuConsole {
     // QEMU listens by the time that it answers.
     await this.parts.qmp.execute('query-status');
     const socket = connect(path).on('error', () => socket.destroy());
-    const deadline = setTimeout(() => socket.destroy(), bounds.qmpRequestMs);
+    using _deadline = setTimeout(() => socket.destroy(), bounds.qmpRequestMs);
     try {
       await greetServer(socket);
       return socket;
     } catch (error) {
       socket.destroy();
       throw error;
-    } finally {
-      clearTimeout(deadline);
     }
   }
 

@@ -117,13 +117,9 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
  */
 export async function reserveRamFile(path: string): Promise<void> {
   try {
-    const file = await open(reach(path), 'r+');
-    try {
-      const [{ size }, { blocks }] = await Promise.all([file.stat(), statfs(reach(path))]);
-      await (blocks === 0 ? allocateAnonymous(file.fd, size) : allocate(file.fd, size));
-    } finally {
-      await file.close();
-    }
+    await using file = await open(reach(path), 'r+');
+    const [{ size }, { blocks }] = await Promise.all([file.stat(), statfs(reach(path))]);
+    await (blocks === 0 ? allocateAnonymous(file.fd, size) : allocate(file.fd, size));
   } catch (error) {
     throw new FalconError('QEMU_FAILED', `cannot reserve the guest's memory, ${path}: ${messageOf(error)}`, {
       cause: error,
@@ -153,14 +149,10 @@ export async function holdRamFile(path: string): Promise<FileHandle | null> {
 
 /** Copies the first `bytes` of `old`, whole MiB, into an empty file. Zeros stay holes. What it has no time or room for is sent again. */
 export async function inheritRam(path: string, old: FileHandle, bytes: number): Promise<void> {
-  const file = await open(reach(path), 'r+');
-  try {
-    const ends = ['if=/proc/self/fd/3', 'of=/proc/self/fd/4'];
-    const copy = ['dd', ...ends, `bs=${copyBytes}`, `count=${bytes / copyBytes}`, 'conv=sparse,notrunc'];
-    await runOn([old.fd, file.fd], 'timeout', [String(copySeconds), ...copy]).catch(() => undefined);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(reach(path), 'r+');
+  const ends = ['if=/proc/self/fd/3', 'of=/proc/self/fd/4'];
+  const copy = ['dd', ...ends, `bs=${copyBytes}`, `count=${bytes / copyBytes}`, 'conv=sparse,notrunc'];
+  await runOn([old.fd, file.fd], 'timeout', [String(copySeconds), ...copy]).catch(() => undefined);
 }
 
 /** The program has `fds` from descriptor 3 on. */

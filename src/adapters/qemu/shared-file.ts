@@ -66,6 +66,10 @@ export class SharedFile {
     closeSync(this.fd);
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   private size(): number {
     const facts = fstatSync(this.fd);
     if (!facts.isFile())

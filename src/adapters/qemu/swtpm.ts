@@ -38,10 +38,6 @@ export function spawnSwtpm(
     ...['--ctrl', `type=unixio,clientfd=${swtpmControlFd}`, '--seccomp', 'action=kill'],
   ];
   const [program, words] = launchCommand(command, isConfined ? swtpmAccess : null, user);
-  const state = SharedFile.create(user);
-  try {
-    return spawn(program, words, { stdio: ['ignore', 'ignore', log.fd, 'pipe', state.fd], detached: true });
-  } finally {
-    state.close();
-  }
+  using state = SharedFile.create(user);
+  return spawn(program, words, { stdio: ['ignore', 'ignore', log.fd, 'pipe', state.fd], detached: true });
 }

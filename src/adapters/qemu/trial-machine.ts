@@ -1,6 +1,6 @@
 /** Starts a VM's QEMU paused, with the arguments of a real start but empty disks and no network. No guest code runs. */
 import { spawnSync } from 'node:child_process';
-import { accessSync, constants, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { accessSync, constants, mkdtempDisposableSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -25,26 +25,21 @@ const requests = ['qmp_capabilities', 'query-falcon', 'quit'].map((execute) => J
 
 /** The CPU model is not tried, since `probeCpu` does that. Errors: QEMU_FAILED, those of the file system. */
 export function tryMachine(machine: TrialMachine): void {
-  const folder = mkdtempSync(join(tmpdir(), 'falcon-trial-'));
-  try {
-    const { binary } = machine;
-    accessSync(binary, constants.X_OK);
-    const trial = withoutHost(machine, folder);
-    const access =
-      whyUnconfined(binary) === null ? qemuAccess({ ...trial, sockets: [], reopened: [] }) : null;
-    const command = [binary, '-S', ...qemuArguments(trial).map(unconnected)];
-    const { status, stdout, stderr, error } = spawnSync(...launchCommand(command, access), {
-      input: `${requests.join('\n')}\n`,
-      encoding: 'utf8',
-      timeout: bounds.cpuProbeMs,
-    });
-    if (error !== undefined && status === null) throw new FalconError('QEMU_FAILED', error.message);
-    if (status !== 0) throw new FalconError('QEMU_FAILED', `${binary}: ${whyItEnded(stderr)}`);
-    if (!stdout.includes('"QMP"') || stdout.includes('CommandNotFound'))
-      throw new FalconError('QEMU_FAILED', `${binary} is not Falcon's QEMU`);
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'falcon-trial-'));
+  const { binary } = machine;
+  accessSync(binary, constants.X_OK);
+  const trial = withoutHost(machine, folder.path);
+  const access = whyUnconfined(binary) === null ? qemuAccess({ ...trial, sockets: [], reopened: [] }) : null;
+  const command = [binary, '-S', ...qemuArguments(trial).map(unconnected)];
+  const { status, stdout, stderr, error } = spawnSync(...launchCommand(command, access), {
+    input: `${requests.join('\n')}\n`,
+    encoding: 'utf8',
+    timeout: bounds.cpuProbeMs,
+  });
+  if (error !== undefined && status === null) throw new FalconError('QEMU_FAILED', error.message);
+  if (status !== 0) throw new FalconError('QEMU_FAILED', `${binary}: ${whyItEnded(stderr)}`);
+  if (!stdout.includes('"QMP"') || stdout.includes('CommandNotFound'))
+    throw new FalconError('QEMU_FAILED', `${binary} is not Falcon's QEMU`);
 }
 
 function withoutHost(machine: TrialMachine, folder: string): QemuMachine {

@@ -51,7 +51,7 @@ export async function requestConsole(
 ): Promise<ConsoleConnection> {
   let failure: Error | undefined;
   stream.on('error', (error) => (failure = error));
-  const timer = setTimeout(
+  using _timer = setTimeout(
     () => stream.destroy(new FalconError('DAEMON_TIMEOUT', `${timeoutMs} ms`)),
     timeoutMs,
   );
@@ -69,7 +69,5 @@ export async function requestConsole(
     if (failure instanceof FalconError) throw failure;
     const detail = `${failure.message}; the replica is down, or its release has no console`;
     throw new FalconError('DAEMON_UNREACHABLE', detail, { cause: failure });
-  } finally {
-    clearTimeout(timer);
   }
 }

@@ -44,15 +44,11 @@ export const dump: Command = {
       ]);
     }
     if (to !== null && existsSync(to)) throw new FalconError('USAGE', `${to} exists`);
-    const waiting = setTimeout(() => output.say('writing ...'), bounds.progressMs);
-    try {
-      const timeoutMs = bounds.adminDumpMs;
-      const { path } = await cluster.host(node.name).ask('dump', { paged }, { timeoutMs });
-      if (to !== null) await copyFile(path, to);
-      output.out(to ?? path);
-    } finally {
-      clearTimeout(waiting);
-    }
+    using _waiting = setTimeout(() => output.say('writing ...'), bounds.progressMs);
+    const timeoutMs = bounds.adminDumpMs;
+    const { path } = await cluster.host(node.name).ask('dump', { paged }, { timeoutMs });
+    if (to !== null) await copyFile(path, to);
+    output.out(to ?? path);
     return exitCodes.ok;
   },
 };

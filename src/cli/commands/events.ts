@@ -71,19 +71,15 @@ async function follow<Event>(
   table: Table<Event>,
   output: Output,
 ): Promise<number> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   let before: TimelinePage<Event> | null = null;
-  try {
-    while (interrupt.signal === null) {
-      const page: TimelinePage<Event> = await timeline.next();
-      const headed = table !== null && before !== null;
-      for (const line of linesOf(page.events, table).slice(headed ? 1 : 0)) output.out(line);
-      warn(page, before?.unread.map(({ node }) => node) ?? [], output);
-      before = page;
-      await interrupt.pause(bounds.statusWatchMs);
-    }
-  } finally {
-    interrupt.dispose();
+  while (interrupt.signal === null) {
+    const page: TimelinePage<Event> = await timeline.next();
+    const headed = table !== null && before !== null;
+    for (const line of linesOf(page.events, table).slice(headed ? 1 : 0)) output.out(line);
+    warn(page, before?.unread.map(({ node }) => node) ?? [], output);
+    before = page;
+    await interrupt.pause(bounds.statusWatchMs);
   }
   return exitCodes.ok;
 }

@@ -38,11 +38,7 @@ export const memberAdd: Command = {
       check: options.flag('check'),
       unchecked: options.flag('unchecked'),
     };
-    const interrupt = new Interrupt();
-    try {
-      return await addMember(directory, params, interrupt, output);
-    } finally {
-      interrupt.dispose();
-    }
+    using interrupt = new Interrupt();
+    return await addMember(directory, params, interrupt, output);
   },
 };

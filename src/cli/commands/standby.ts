@@ -25,15 +25,11 @@ export const standby: Command = {
   async run(directory, options, output) {
     const [from, endpoint] = [options.value('from'), endpointOf(options)];
     const confirm = consentTo('To overwrite them', 'nothing was overwritten', options, output);
-    const interrupt = new Interrupt();
-    try {
-      if (from !== null)
-        await updateAndReport(directory, { from: parseTarget(from), confirm }, interrupt, output);
-      if (options.flag('follow')) await follow(directory, endpoint, interrupt, output);
-      else if (from === null) await updateAndReport(directory, null, interrupt, output);
-    } finally {
-      interrupt.dispose();
-    }
+    using interrupt = new Interrupt();
+    if (from !== null)
+      await updateAndReport(directory, { from: parseTarget(from), confirm }, interrupt, output);
+    if (options.flag('follow')) await follow(directory, endpoint, interrupt, output);
+    else if (from === null) await updateAndReport(directory, null, interrupt, output);
     return exitCodes.ok;
   },
 };

@@ -43,20 +43,16 @@ export const status: Command = {
 
 async function watch(place: OpenCluster, options: Options, output: Output): Promise<number> {
   sayMoved({ place, rows: [], moved: [] }, output);
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const clear = process.stdout.isTTY ? '\x1b[H\x1b[J' : '';
-  try {
-    while (interrupt.signal === null) {
-      const rows = await fetchAll(place);
-      if (!options.flag('json')) {
-        process.stdout.write(clear);
-        output.out(new Date().toISOString());
-      }
-      await print(place, rows, options, output);
-      await interrupt.pause(bounds.statusWatchMs);
+  while (interrupt.signal === null) {
+    const rows = await fetchAll(place);
+    if (!options.flag('json')) {
+      process.stdout.write(clear);
+      output.out(new Date().toISOString());
     }
-  } finally {
-    interrupt.dispose();
+    await print(place, rows, options, output);
+    await interrupt.pause(bounds.statusWatchMs);
   }
   return exitCodes.ok;
 }

@@ -114,7 +114,7 @@ export class ConsoleSession {
   /** Repeats `takeInput` until the client leaves, breaks the protocol, or the guest changes. */
   private async run(takeInput: () => Promise<void>): Promise<void> {
     const { client, job } = this.parts;
-    const watch = setInterval(() => {
+    using _watch = setInterval(() => {
       if (!this.isCurrent()) client.destroy();
     }, bounds.pollMs);
     try {
@@ -124,8 +124,6 @@ export class ConsoleSession {
       }
     } catch {
       client.destroy();
-    } finally {
-      clearInterval(watch);
     }
   }
 

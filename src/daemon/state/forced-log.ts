@@ -4,11 +4,12 @@
  * write until a clean stop has fsynced the log. It describes how the log was written, regardless of the
  * configuration at the next start.
  */
-import { closeSync, existsSync, fsyncSync, openSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, fsyncSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { openFile } from '../../lib/open-file.js';
 import { Serial } from '../../lib/serial.js';
 
 const words = { forced: 'forced\n', written: 'written\n' } as const;
@@ -78,10 +79,6 @@ export function hadCleanStop(nodeDirectory: string): boolean {
 }
 
 function force(path: string): void {
-  const file = openSync(path, 'r');
-  try {
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, 'r');
+  fsyncSync(file.fd);
 }

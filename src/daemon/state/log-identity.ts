@@ -3,10 +3,11 @@
  * that lost its disk must not vote with it; so the log and the node carry the same mark.
  */
 import { randomBytes } from 'node:crypto';
-import { closeSync, fsyncSync, openSync, readFileSync, writeSync } from 'node:fs';
+import { fsyncSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
+import { openFile } from '../../lib/open-file.js';
 
 const markBytes = 16;
 
@@ -43,11 +44,7 @@ function readMark(path: string): string | null {
 }
 
 function writeMark(path: string, mark: string): void {
-  const file = openSync(path, 'w', 0o600);
-  try {
-    writeSync(file, `${mark}\n`);
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, 'w', 0o600);
+  writeSync(file.fd, `${mark}\n`);
+  fsyncSync(file.fd);
 }

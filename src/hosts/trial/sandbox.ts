@@ -1,6 +1,6 @@
 /** Runs `falcon-host try-start` where the replica's daemon would run: in its unit's sandbox, or in its network namespace. */
 import { execFile } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempDisposableSync, readFileSync, realpathSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -72,22 +72,18 @@ async function tryInUnit(start: Start): Promise<Finding[] | null> {
   // Without the package's unit, the daemon is started directly.
   if ((await systemctl('show', '--property=LoadState', '--value')).trim() === 'not-found') return null;
   const unit = await systemctl('cat');
-  const folder = mkdtempSync('/run/falcon-trial-');
-  try {
-    const [input, output] = [join(folder, 'input'), join(folder, 'output')];
-    writeFileSync(input, JSON.stringify(start), { mode: 0o600 });
-    const properties = [
-      ...sandboxOf(unit, start),
-      ...[`StandardInput=file:${input}`, `StandardOutput=file:${output}`, 'StandardError=journal'],
-      `TimeoutStartSec=${bounds.hostFactsMs}ms`,
-    ];
-    await run('systemd-run', [
-      ...['--quiet', '--collect', '--service-type=oneshot'],
-      ...properties.map((property) => `--property=${property}`),
-      ...['/usr/bin/falcon-host', 'try-start'],
-    ]);
-    return JSON.parse(readFileSync(output, 'utf8')) as Finding[];
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
+  using folder = mkdtempDisposableSync('/run/falcon-trial-');
+  const [input, output] = [join(folder.path, 'input'), join(folder.path, 'output')];
+  writeFileSync(input, JSON.stringify(start), { mode: 0o600 });
+  const properties = [
+    ...sandboxOf(unit, start),
+    ...[`StandardInput=file:${input}`, `StandardOutput=file:${output}`, 'StandardError=journal'],
+    `TimeoutStartSec=${bounds.hostFactsMs}ms`,
+  ];
+  await run('systemd-run', [
+    ...['--quiet', '--collect', '--service-type=oneshot'],
+    ...properties.map((property) => `--property=${property}`),
+    ...['/usr/bin/falcon-host', 'try-start'],
+  ]);
+  return JSON.parse(readFileSync(output, 'utf8')) as Finding[];
 }

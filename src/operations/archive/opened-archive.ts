@@ -61,6 +61,10 @@ export class OpenedArchive {
     closeSync(this.directory);
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   private open(path: string): OpenFile | null {
     let fd: number;
     try {

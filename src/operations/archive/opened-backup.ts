@@ -51,15 +51,13 @@ export async function withBackup<T>(
   work: (backup: OpenedBackup) => Promise<T>,
 ): Promise<T> {
   const { choice, remote } = await locateBackup(given, output);
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   try {
     const job = { choice, interrupt, output, work };
     return await (remote === null ? withLocal(job) : withRemote(remote, job));
   } catch (error) {
     interrupt.check();
     throw error;
-  } finally {
-    interrupt.dispose();
   }
 }
 
@@ -96,23 +94,19 @@ function withLocal<T>({ choice, interrupt, output, work }: Job<T>): Promise<T> {
     throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
   return whileUnpruned(isRepository ? path : dirname(path), interrupt, async () => {
     const file = isRepository ? new Catalog(path).choose(at).file : path;
-    const opened = new OpenedArchive(dirname(file));
-    try {
-      const reader = { file, opened, interrupt, output };
-      const salvaged = choice.salvage === true ? await salvagedSource(reader) : null;
-      return await work({
-        manifest: salvaged?.manifest ?? manifestOf(file, opened.locate),
-        doubts: salvaged?.doubts ?? [],
-        interrupt,
-        verify: async () => salvaged ?? (await verifiedSource(reader)),
-        requireUndisturbed() {
-          interrupt.check();
-          opened.requireUnchanged();
-        },
-      });
-    } finally {
-      opened.close();
-    }
+    using opened = new OpenedArchive(dirname(file));
+    const reader = { file, opened, interrupt, output };
+    const salvaged = choice.salvage === true ? await salvagedSource(reader) : null;
+    return await work({
+      manifest: salvaged?.manifest ?? manifestOf(file, opened.locate),
+      doubts: salvaged?.doubts ?? [],
+      interrupt,
+      verify: async () => salvaged ?? (await verifiedSource(reader)),
+      requireUndisturbed() {
+        interrupt.check();
+        opened.requireUnchanged();
+      },
+    });
   });
 }
 
@@ -128,7 +122,7 @@ async function withRemote<T>(
     );
   const onProgress = stepProgress(interrupt, output);
   const context = { work: new Work(onProgress), warn: output.say };
-  const point = await openPoint(remote, choice.at, context, interrupt);
+  using point = await openPoint(remote, choice.at, context, interrupt);
   const { manifest } = point;
   const source: RestoreSource = {
     manifest,
@@ -143,15 +137,11 @@ async function withRemote<T>(
     output.out(`the backup of ${manifest.cluster} from ${manifest.createdAt} is intact`);
     return source;
   };
-  try {
-    return await work({
-      manifest,
-      doubts: [],
-      interrupt,
-      verify,
-      requireUndisturbed: () => interrupt.check(),
-    });
-  } finally {
-    point.close();
-  }
+  return await work({
+    manifest,
+    doubts: [],
+    interrupt,
+    verify,
+    requireUndisturbed: () => interrupt.check(),
+  });
 }

@@ -87,22 +87,22 @@ export class PointReader implements PointIdentity {
 
   /** Writes a disk or another file to `path`, sparse and with mode 0600, and fsyncs it. Errors: those of the file system. */
   async saveFile(suffix: string, path: string, onProgress?: (bytes: number) => void): Promise<void> {
-    const handle = await open(path, 'w', 0o600);
-    try {
-      for await (const { start, length, data } of this.wholeFile(suffix)) {
-        for (let done = 0; data !== null && done < length;)
-          done += (await handle.write(data, done, length - done, start + done)).bytesWritten;
-        onProgress?.(start + length);
-      }
-      await handle.truncate(sizeOfFile(this.manifest, this.indexOf(suffix)));
-      await handle.sync();
-    } finally {
-      await handle.close();
+    await using handle = await open(path, 'w', 0o600);
+    for await (const { start, length, data } of this.wholeFile(suffix)) {
+      for (let done = 0; data !== null && done < length;)
+        done += (await handle.write(data, done, length - done, start + done)).bytesWritten;
+      onProgress?.(start + length);
     }
+    await handle.truncate(sizeOfFile(this.manifest, this.indexOf(suffix)));
+    await handle.sync();
   }
 
   close(): void {
     this.source.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
   }
 
   private wholeFile(suffix: string): AsyncGenerator<Piece> {

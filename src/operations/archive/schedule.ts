@@ -249,23 +249,19 @@ async function awaitScheduled(
   { node, startedAt }: { readonly node: string; readonly startedAt: string },
   output: Output,
 ): Promise<void> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const progress = new Progress(output, interrupt);
-  try {
-    for (; ; await interrupt.pause(bounds.statusWatchMs)) {
-      interrupt.check();
-      const { schedule } = await patientStatus(place, node);
-      const { runningSince, last } = schedule ?? {};
-      progress.report(`${node} is running the backup`);
-      if (runningSince === startedAt) continue;
-      if (last?.startedAt !== startedAt)
-        throw new FalconError('BACKUP_FAILED', `${node} is no longer the primary`);
-      if (!last.ok) throw new FalconError('BACKUP_FAILED', last.detail);
-      for (const text of findingTexts(schedule ?? {})) output.say(`warning: ${text}`);
-      return output.out(last.detail);
-    }
-  } finally {
-    interrupt.dispose();
+  for (; ; await interrupt.pause(bounds.statusWatchMs)) {
+    interrupt.check();
+    const { schedule } = await patientStatus(place, node);
+    const { runningSince, last } = schedule ?? {};
+    progress.report(`${node} is running the backup`);
+    if (runningSince === startedAt) continue;
+    if (last?.startedAt !== startedAt)
+      throw new FalconError('BACKUP_FAILED', `${node} is no longer the primary`);
+    if (!last.ok) throw new FalconError('BACKUP_FAILED', last.detail);
+    for (const text of findingTexts(schedule ?? {})) output.say(`warning: ${text}`);
+    return output.out(last.detail);
   }
 }
 

@@ -117,15 +117,11 @@ export async function extendIndex(repository: string, more: SnapshotIndex): Prom
     monotonicMs() < end;
     await sleep(bounds.pollMs)
   ) {
-    const lock = takeLock(join(repository, '.index-lock'));
+    using lock = takeLock(join(repository, '.index-lock'));
     if (lock === null) continue;
-    try {
-      const merged = mergeIndexes(readIndex(repository), more);
-      replaceFile(snapshotIndexIn(repository), `${JSON.stringify(merged)}\n`);
-      return merged;
-    } finally {
-      lock.release();
-    }
+    const merged = mergeIndexes(readIndex(repository), more);
+    replaceFile(snapshotIndexIn(repository), `${JSON.stringify(merged)}\n`);
+    return merged;
   }
   throw new FalconError('BACKUP_REFUSED', `another process has locked ${snapshotIndexIn(repository)}`);
 }

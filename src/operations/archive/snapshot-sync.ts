@@ -124,29 +124,25 @@ export async function shareIndex(known: Stores, ...changes: readonly SnapshotInd
 
 /** Also copies to each server the points that it lacks, or of which its copy is damaged. Errors: INTERRUPTED. */
 export async function syncStores(known: Stores, output: Output): Promise<Stores> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   // A repository takes the age of a copy for a wrong clock.
   const context = { work: new Work(stepProgress(interrupt, output)), warn: (): void => undefined };
-  try {
-    // A removal makes room for the copies.
-    const current = known.states.entries().some(([, state]) => !follows(state, known.index))
-      ? await shareIndex(known)
-      : known;
-    const failures = new Map(current.failures);
-    const lacking = [...current.states].filter(
-      ([store, state]) => store.role === 'server' && missingIn(state, current.index).length > 0,
-    );
-    for (const [store, state] of lacking) {
-      await catchUp({ store, state, stores: current, context, interrupt }).catch((error: unknown) => {
-        interrupt.check();
-        failures.set(store, asFalconError(error));
-      });
-    }
-    // Also if nothing was copied: a point that was only just stored is in no index file yet.
-    return await shareIndex({ ...current, failures });
-  } finally {
-    interrupt.dispose();
+  // A removal makes room for the copies.
+  const current = known.states.entries().some(([, state]) => !follows(state, known.index))
+    ? await shareIndex(known)
+    : known;
+  const failures = new Map(current.failures);
+  const lacking = [...current.states].filter(
+    ([store, state]) => store.role === 'server' && missingIn(state, current.index).length > 0,
+  );
+  for (const [store, state] of lacking) {
+    await catchUp({ store, state, stores: current, context, interrupt }).catch((error: unknown) => {
+      interrupt.check();
+      failures.set(store, asFalconError(error));
+    });
   }
+  // Also if nothing was copied: a point that was only just stored is in no index file yet.
+  return await shareIndex({ ...current, failures });
 }
 
 /** Whether it has none of the points that `index` has removed. */

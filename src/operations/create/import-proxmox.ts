@@ -69,15 +69,11 @@ export async function importProxmox(
     bridges: await bridgesOf(params.cluster),
     filtering: readFiltering(path, config),
   };
-  const volumes = new ProxmoxVolumes(diskFiles);
-  try {
-    const vm = readProxmox(config, volumes.find, differences, surroundings);
-    const spec = withBridges(params.cluster, vm, differences);
-    const plan = (context: ImportContext): Promise<VmPlan> => planVm(vm, params, context);
-    await makeVm(directory, spec, plan, output, { review: params.review, differences });
-  } finally {
-    volumes.release();
-  }
+  using volumes = new ProxmoxVolumes(diskFiles);
+  const vm = readProxmox(config, volumes.find, differences, surroundings);
+  const spec = withBridges(params.cluster, vm, differences);
+  const plan = (context: ImportContext): Promise<VmPlan> => planVm(vm, params, context);
+  await makeVm(directory, spec, plan, output, { review: params.review, differences });
 }
 
 /** Errors: USAGE, IMAGE_UNUSABLE. */

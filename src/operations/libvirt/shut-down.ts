@@ -1,5 +1,5 @@
 /** Shuts a domain down for `falcon protect --reboot`. Disks that are no files of this host are mirrored first. */
-import { closeSync, ftruncateSync, openSync } from 'node:fs';
+import { ftruncateSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { FinalMirrors } from '../../adapters/libvirt/final-mirrors.js';
@@ -9,6 +9,7 @@ import type { Scratch } from '../../import/scratch.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { openFile } from '../../lib/open-file.js';
 import { waitUntil } from '../../lib/time.js';
 import type { Output } from '../output.js';
 import type { PlannedDisk } from './inspect-storage.js';
@@ -54,12 +55,8 @@ export async function shutDownWithDisks(
 
 function emptyImage(scratch: Scratch, bytes: number): string {
   const path = join(scratch.folder(), 'disk');
-  const fd = openSync(path, 'wx', 0o600);
-  try {
-    ftruncateSync(fd, bytes);
-  } finally {
-    closeSync(fd);
-  }
+  using file = openFile(path, 'wx', 0o600);
+  ftruncateSync(file.fd, bytes);
   return path;
 }
 

@@ -1,5 +1,5 @@
 /** Finds out whether this host's libvirt can take a guest, while the VM still has its backups. */
-import { chmodSync, copyFileSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { chmodSync, copyFileSync, mkdtempDisposableSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import {
@@ -52,39 +52,35 @@ export async function tryDomain(
 ): Promise<string[]> {
   const xml = new DomainXml(text);
   const name = `${cluster}-trial`;
-  const folder = mkdtempSync(join(images, `.${name}-`));
-  try {
-    chmodSync(folder, 0o711);
-    detach(xml, name);
-    for (const [index, drive] of xml.devices('disk').entries()) {
-      if (sourceOf(drive) === '') continue;
-      // The AppArmor profile of virt-aa-helper knows images by their extension.
-      const path = join(folder, `${index}.raw`);
-      writeFileSync(path, '', { mode: 0o600 });
-      truncateSync(path, mebibyte);
-      xml.setImage(drive, { path, isDevice: false });
-    }
-    for (const element of childrenOf(xml.find('os'))) {
-      const link = links.find(({ to }) => to === element.textContent);
-      if (link === undefined) continue;
-      const path = join(folder, element.tagName);
-      copyFileSync(link.from, path);
-      chmodSync(path, link.isPublic === true ? 0o644 : 0o600);
-      element.textContent = path;
-    }
-    const nics = xml.devices('interface').filter((nic) => attributeOf(nic, 'model', 'type') === 'virtio');
-    for (const [index, nic] of nics.entries()) xml.put(nic, ['alias', { name: `ua-trial${index}` }]);
-    const queries = nics.map((_, index) => ({
-      path: `/machine/peripheral/ua-trial${index}`,
-      property: 'queue_reset',
-    }));
-    const resets = await libvirt.readWhilePaused(name, xml.toString(), queries);
-    return nics.flatMap((nic, index) =>
-      resets[index] === false ? [attributeOf(nic, 'mac', 'address') ?? ''] : [],
-    );
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
+  using folder = mkdtempDisposableSync(join(images, `.${name}-`));
+  chmodSync(folder.path, 0o711);
+  detach(xml, name);
+  for (const [index, drive] of xml.devices('disk').entries()) {
+    if (sourceOf(drive) === '') continue;
+    // The AppArmor profile of virt-aa-helper knows images by their extension.
+    const path = join(folder.path, `${index}.raw`);
+    writeFileSync(path, '', { mode: 0o600 });
+    truncateSync(path, mebibyte);
+    xml.setImage(drive, { path, isDevice: false });
   }
+  for (const element of childrenOf(xml.find('os'))) {
+    const link = links.find(({ to }) => to === element.textContent);
+    if (link === undefined) continue;
+    const path = join(folder.path, element.tagName);
+    copyFileSync(link.from, path);
+    chmodSync(path, link.isPublic === true ? 0o644 : 0o600);
+    element.textContent = path;
+  }
+  const nics = xml.devices('interface').filter((nic) => attributeOf(nic, 'model', 'type') === 'virtio');
+  for (const [index, nic] of nics.entries()) xml.put(nic, ['alias', { name: `ua-trial${index}` }]);
+  const queries = nics.map((_, index) => ({
+    path: `/machine/peripheral/ua-trial${index}`,
+    property: 'queue_reset',
+  }));
+  const resets = await libvirt.readWhilePaused(name, xml.toString(), queries);
+  return nics.flatMap((nic, index) =>
+    resets[index] === false ? [attributeOf(nic, 'mac', 'address') ?? ''] : [],
+  );
 }
 
 /** From its identity, and from what a start would take from the host or write to. */

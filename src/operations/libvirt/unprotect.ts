@@ -101,53 +101,49 @@ interface Job {
 export async function unprotectVm(directory: string, params: UnprotectParams, output: Output): Promise<void> {
   const libvirt = new Libvirt(params.uri);
   const cluster = await openWhereItIs(directory, output);
-  const lock = lockDomain(qemuVmOf(cluster.config).hardware?.uuid ?? cluster.config.cluster);
-  try {
-    const here = cluster.config.nodes.filter((node) => node.vm && isHere(node));
-    if (here.length === 0) throw new FalconError('USAGE', 'run this on one of the hosts of the VM');
-    const earlier = here.flatMap((node) => readHandover(cluster, node) ?? [])[0];
-    if (earlier?.step === 'adopting')
-      throw new FalconError('MIGRATION_REFUSED', 'falcon protect was interrupted; run it again');
-    if (earlier !== undefined) {
-      requireApproved(cluster, here[0]!, earlier);
-      if (params.check)
-        refuseObstacles(
-          [{ what: 'an earlier run was interrupted', remedy: 'run it again without --check' }],
-          output,
-        );
-      const job = { libvirt, cluster, node: here[0]!, release: earlier, output };
-      if (earlier.step === 'released' || !(await continuesHere(job, ['running', 'paused'])))
-        return await finish(job);
-      await awaitService(cluster);
-    }
-    const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
-    const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
-    const { release, obstacles, warnings, notes, toReview } = await planRelease(
-      libvirt,
-      cluster,
-      node,
-      primary,
-      params,
-    );
-    for (const warning of warnings) output.say(`warning: ${warning}`);
-    for (const [index, xml] of toReview.entries())
-      for (const line of [...(index > 0 ? ['from its next boot:'] : []), ...new DomainXml(xml).indented()])
-        output.out(line);
-    for (const note of notes) output.out(note);
-    refuseObstacles(obstacles, output);
-    for (const { from, to } of release.links) output.out(`move: ${from} to ${to}`);
-    for (const { path } of release.blanks ?? []) output.out(`create: ${path}`);
-    if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
-    const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
-    await requireSameShape(job.cluster, primary);
-    await confirmLock();
-    approveRelease(job.cluster, release);
-    writeHandover(job.cluster, node, release);
-    await moveOrContinue(job, params);
-    await finish(job);
-  } finally {
-    lock.release();
+  using _lock = lockDomain(qemuVmOf(cluster.config).hardware?.uuid ?? cluster.config.cluster);
+  const here = cluster.config.nodes.filter((node) => node.vm && isHere(node));
+  if (here.length === 0) throw new FalconError('USAGE', 'run this on one of the hosts of the VM');
+  const earlier = here.flatMap((node) => readHandover(cluster, node) ?? [])[0];
+  if (earlier?.step === 'adopting')
+    throw new FalconError('MIGRATION_REFUSED', 'falcon protect was interrupted; run it again');
+  if (earlier !== undefined) {
+    requireApproved(cluster, here[0]!, earlier);
+    if (params.check)
+      refuseObstacles(
+        [{ what: 'an earlier run was interrupted', remedy: 'run it again without --check' }],
+        output,
+      );
+    const job = { libvirt, cluster, node: here[0]!, release: earlier, output };
+    if (earlier.step === 'released' || !(await continuesHere(job, ['running', 'paused'])))
+      return await finish(job);
+    await awaitService(cluster);
   }
+  const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
+  const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
+  const { release, obstacles, warnings, notes, toReview } = await planRelease(
+    libvirt,
+    cluster,
+    node,
+    primary,
+    params,
+  );
+  for (const warning of warnings) output.say(`warning: ${warning}`);
+  for (const [index, xml] of toReview.entries())
+    for (const line of [...(index > 0 ? ['from its next boot:'] : []), ...new DomainXml(xml).indented()])
+      output.out(line);
+  for (const note of notes) output.out(note);
+  refuseObstacles(obstacles, output);
+  for (const { from, to } of release.links) output.out(`move: ${from} to ${to}`);
+  for (const { path } of release.blanks ?? []) output.out(`create: ${path}`);
+  if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
+  const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
+  await requireSameShape(job.cluster, primary);
+  await confirmLock();
+  approveRelease(job.cluster, release);
+  writeHandover(job.cluster, node, release);
+  await moveOrContinue(job, params);
+  await finish(job);
 }
 
 /** Step 1. A member that does not answer goes first: the last two are both needed to commit. */
@@ -213,7 +209,7 @@ async function openMonitor({ cluster, node }: Job): Promise<QmpClient | null> {
 }
 
 async function moveOrContinue(job: Job, { reboot, cutAfterMs }: UnprotectParams): Promise<void> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   try {
     link(job.release);
     await (reboot ? shutDown(job, cutAfterMs) : moveOut(job, interrupt));
@@ -228,8 +224,6 @@ async function moveOrContinue(job: Job, { reboot, cutAfterMs }: UnprotectParams)
     const state = continues ? 'stays under Falcon, unprotected' : 'may be paused or off';
     job.output.say(`the VM ${state}: run this command again${continues ? ', or falcon member add' : ''}`);
     throw error;
-  } finally {
-    interrupt.dispose();
   }
 }
 

@@ -59,14 +59,10 @@ export async function moveDisks(
     for (const { name, from, to } of disks) output.out(`${node}: ${name} moves from ${from} to ${to}`);
   warnOfLapse(cluster.config, primary, moves, output);
   if (check) return output.out('the rehearsal has passed; nothing was changed');
-  const interrupt = new Interrupt();
-  try {
-    for (const move of moves) {
-      interrupt.check();
-      await moveOne(cluster.directory, move, interrupt, output);
-    }
-  } finally {
-    interrupt.dispose();
+  using interrupt = new Interrupt();
+  for (const move of moves) {
+    interrupt.check();
+    await moveOne(cluster.directory, move, interrupt, output);
   }
 }
 

@@ -75,10 +75,6 @@ async function boot(cluster: OpenCluster, restart: RestartOrder, output: Output)
   // A VM that was booting anyway has taken the image already.
   if (primaryOf(rows)?.machine?.rescue?.state === 'booted') return;
   if (!isPoweredOff(rows)) return restartVm(cluster, restart, output);
-  const interrupt = new Interrupt();
-  try {
-    await powerOn(cluster, interrupt);
-  } finally {
-    interrupt.dispose();
-  }
+  using interrupt = new Interrupt();
+  await powerOn(cluster, interrupt);
 }

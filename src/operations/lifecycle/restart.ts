@@ -68,14 +68,10 @@ export async function restartReplicas(
   const rank = (name: string): number =>
     name === primary?.node ? 1 : absent.some(({ node }) => node === name) ? -1 : 0;
   const order = nodes.toSorted((a, b) => rank(a) - rank(b));
-  const interrupt = new Interrupt();
-  try {
-    for (const node of order) {
-      interrupt.check();
-      await restartOne(cluster, node, interrupt, output);
-    }
-  } finally {
-    interrupt.dispose();
+  using interrupt = new Interrupt();
+  for (const node of order) {
+    interrupt.check();
+    await restartOne(cluster, node, interrupt, output);
   }
 }
 

@@ -110,7 +110,7 @@ async function conditionsWhenOff(
 }
 
 async function powerOff(place: OpenCluster, cutAfterMs: CutAfterMs, output: Output): Promise<void> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   try {
     const cut = await untilOff(place, cutAfterMs, interrupt, output);
     if (cut !== undefined)
@@ -120,8 +120,6 @@ async function powerOff(place: OpenCluster, cutAfterMs: CutAfterMs, output: Outp
       if (asFalconError(second).code !== 'LOCK_LOST') output.say(`warning: ${formatError(second)}`);
     });
     throw error;
-  } finally {
-    interrupt.dispose();
   }
 }
 

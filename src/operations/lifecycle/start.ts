@@ -67,13 +67,9 @@ export async function startCluster(
     output.say(
       'falcon.json predates the source address filter: set vm.moreAddresses to null, so that the guest keeps all its addresses',
     );
-  const interrupt = new Interrupt();
-  try {
-    const daemons = await launchHere(started, interrupt, output);
-    return await serve(started, { noWait, foreground, daemons }, interrupt, output);
-  } finally {
-    interrupt.dispose();
-  }
+  using interrupt = new Interrupt();
+  const daemons = await launchHere(started, interrupt, output);
+  return await serve(started, { noWait, foreground, daemons }, interrupt, output);
 }
 
 /** What this call has started: all replicas, or one. */
@@ -89,21 +85,17 @@ type Daemons = HostResult<'launch'>;
 /** Errors: HOST_WRONG, ALREADY_RUNNING, START_FAILED, INTERRUPTED. */
 async function launchHere({ place, node }: Started, interrupt: Interrupt, output: Output): Promise<Daemons> {
   const session = localSession(place.directory);
-  const watch = setInterval(() => {
+  using watch = setInterval(() => {
     if (interrupt.signal === null) return;
     clearInterval(watch);
     // The launch reports the outcome.
     session.request('abort-launch', { signal: interrupt.signal }, bounds.adminSlowMs).catch(() => undefined);
   }, bounds.pollMs);
-  try {
-    // In a source tree, the first start builds QEMU.
-    const params = { cluster: place.config.cluster, node: node?.name ?? null };
-    const daemons = await session.request('launch', params, bounds.adminDisksMs);
-    for (const { node, pid } of daemons) output.out(`${node}: process ${pid}`);
-    return daemons;
-  } finally {
-    clearInterval(watch);
-  }
+  // In a source tree, the first start builds QEMU.
+  const params = { cluster: place.config.cluster, node: node?.name ?? null };
+  const daemons = await session.request('launch', params, bounds.adminDisksMs);
+  for (const { node, pid } of daemons) output.out(`${node}: process ${pid}`);
+  return daemons;
 }
 
 /**
@@ -125,13 +117,9 @@ async function startMachines(started: Started, noWait: boolean, output: Output):
   for (const { name } of nodesOf(started)) await tellDifference(place, name, output);
   const [first] = failed;
   if (first !== undefined && 2 * failed.length > nodesOf(started).length) throw first;
-  const interrupt = new Interrupt();
-  try {
-    const code = await tellService(started, noWait, interrupt, output);
-    return first === undefined ? code : first.exit;
-  } finally {
-    interrupt.dispose();
-  }
+  using interrupt = new Interrupt();
+  const code = await tellService(started, noWait, interrupt, output);
+  return first === undefined ? code : first.exit;
 }
 
 /** An edited falcon.json has no effect before the hosts have it. */

@@ -106,7 +106,7 @@ async function catchUp(directory: string, from: string, output: Output): Promise
   const before = await held();
   if (newest === undefined || before.some((name) => name > newest && !names.includes(name))) return null;
   if (before.length > 0 && before.every((name) => name === newest)) return newest;
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   try {
     await updateStandby(directory, null, interrupt, output);
     // A later point may have arrived since the listing.
@@ -123,8 +123,6 @@ async function catchUp(directory: string, from: string, output: Output): Promise
     throw new FalconError(code, `${detail}; the standby lacks ${newest}, so nothing was started${hint}`, {
       cause: error,
     });
-  } finally {
-    interrupt.dispose();
   }
 }
 

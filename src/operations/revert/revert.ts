@@ -85,25 +85,21 @@ export async function revertVm(directory: string, params: RevertParams, output: 
   const { vm } = place.config;
   if (vm.kind !== 'qemu' || vm.disks.length === 0)
     throw new FalconError('REVERT_REFUSED', 'the VM has no disks');
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const work = new Work(stepProgress(interrupt, output));
-  try {
-    const { repository, point } = await findPoint({ place, params, work, interrupt, output });
-    const closing = new ClosingPoints(place, point.name, output);
-    const job = { place, params, repository, point, closing, interrupt, work, output };
-    const reverted = await withMembers(place, 'majority', output, (members) =>
-      revertMembers({ ...job, members }),
-    ).finally(() => point.close());
-    if (reverted === null) return exitCodes.ok;
-    const code = await params.boot(directory, reverted, interrupt, output).catch((error: unknown) => {
-      closing.warnOfMissing();
-      throw error;
-    });
-    await closing.storeRest();
-    return code;
-  } finally {
-    interrupt.dispose();
-  }
+  const { repository, point } = await findPoint({ place, params, work, interrupt, output });
+  const closing = new ClosingPoints(place, point.name, output);
+  const job = { place, params, repository, point, closing, interrupt, work, output };
+  const reverted = await withMembers(place, 'majority', output, (members) =>
+    revertMembers({ ...job, members }),
+  ).finally(() => point.close());
+  if (reverted === null) return exitCodes.ok;
+  const code = await params.boot(directory, reverted, interrupt, output).catch((error: unknown) => {
+    closing.warnOfMissing();
+    throw error;
+  });
+  await closing.storeRest();
+  return code;
 }
 
 /** Errors: REVERT_FAILED, those of startCluster. */

@@ -92,34 +92,30 @@ async function updateLocked(
   const place = openCluster(directory);
   const from = conversion === null ? (await requireStandby(place)).from : formatTarget(conversion.from);
   const work = new Work(stepProgress(interrupt, output));
-  const point = await openPoint(
+  using point = await openPoint(
     { target: parseTarget(from), host: null },
     undefined,
     { work, warn: output.say },
     interrupt,
   );
-  try {
-    const { vm } = place.config;
-    const why = vm.kind === 'qemu' ? whyIncompatible(point, vm) : 'the cluster has no VM';
-    if (why !== null) throw refusal(why);
-    const repository = await askRepository(from, {}).then(
-      ({ id, term, schedule, retention }) => ({ id, term, schedule, retention }),
-      () => undefined,
-    );
-    await withMembers(place, 'any', output, async (members) => {
-      if (serversAmong(members).length === 0)
-        throw new FalconError('HOST_UNREACHABLE', 'no host with disks can be reached');
-      const job = { place, from, repository, point, members, work, output };
-      const running = members.filter(({ state }) => state.running).map(({ name }) => name);
-      if (running.length > 0)
-        throw refusal(`the VM's replicas run on ${listed(running)}; stop them with falcon down`);
-      if (conversion === null) await requireFollowing(job);
-      else await convert(job, conversion);
-      await update(job);
-    });
-  } finally {
-    point.close();
-  }
+  const { vm } = place.config;
+  const why = vm.kind === 'qemu' ? whyIncompatible(point, vm) : 'the cluster has no VM';
+  if (why !== null) throw refusal(why);
+  const repository = await askRepository(from, {}).then(
+    ({ id, term, schedule, retention }) => ({ id, term, schedule, retention }),
+    () => undefined,
+  );
+  await withMembers(place, 'any', output, async (members) => {
+    if (serversAmong(members).length === 0)
+      throw new FalconError('HOST_UNREACHABLE', 'no host with disks can be reached');
+    const job = { place, from, repository, point, members, work, output };
+    const running = members.filter(({ state }) => state.running).map(({ name }) => name);
+    if (running.length > 0)
+      throw refusal(`the VM's replicas run on ${listed(running)}; stop them with falcon down`);
+    if (conversion === null) await requireFollowing(job);
+    else await convert(job, conversion);
+    await update(job);
+  });
 }
 
 /** Errors: STANDBY_REFUSED. */

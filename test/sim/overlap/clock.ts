@@ -44,7 +44,11 @@ let nowMs = 0;
 
 function schedule(repeats: boolean) {
   return (callback: () => void, ms = 1): object => {
-    const handle = { ref: () => handle, unref: () => handle };
+    const handle: object = {
+      ref: () => handle,
+      unref: () => handle,
+      [Symbol.dispose]: () => timers.delete(handle),
+    };
     const fire = AsyncLocalStorage.bind(callback);
     timers.set(handle, {
       dueMs: nowMs + Math.max(ms, 1),
