@@ -13,8 +13,7 @@ import { falcon } from '../test/support/live-cluster.js';
 import { Site } from '../test/support/network-suite/site.js';
 import { makePoint, shows } from '../test/support/points.js';
 import { withProtection } from '../test/support/steps/bed.js';
-import { startDistantTarget } from './distant-target.js';
-import type { DistantTarget } from './distant-target.js';
+import { type DistantTarget, startDistantTarget } from './distant-target.js';
 import { runBenchmark } from './run-benchmark.js';
 
 const shape = { mbit: 20, roundTripMs: 50 };

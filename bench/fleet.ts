@@ -4,8 +4,7 @@
  *
  *   HOSTS=1000 VMS=5000 FAILING=10 COPY_S=20 node dist/bench/fleet.js
  */
-import { Fleet } from '../src/fleet/fleet.js';
-import type { Task } from '../src/fleet/fleet.js';
+import { Fleet, type Task } from '../src/fleet/fleet.js';
 import type { FleetCommand, HostSpec } from '../src/fleet/types.js';
 import { bounds } from '../src/lib/bounds.js';
 import { Random } from '../src/lib/random.js';

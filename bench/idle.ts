@@ -8,13 +8,11 @@ import { repositoryRoot } from '../src/lib/root.js';
 import { runBenchmark } from './run-benchmark.js';
 import { Cluster } from './services/cluster.js';
 import { limits } from './services/constants.js';
-import { meterCpu } from './services/cpu.js';
-import type { HostProcess } from './services/cpu.js';
+import { type HostProcess, meterCpu } from './services/cpu.js';
 import { buildImage } from './services/images.js';
 import { integer, parseOptions } from './services/options.js';
 import { withProbe } from './services/probe.js';
-import { withTarget } from './services/target.js';
-import type { Setup } from './services/target.js';
+import { type Setup, withTarget } from './services/target.js';
 import { mean } from './statistics.js';
 
 /** V8 compiles and collects garbage in bursts, and one burst can raise the figure of 30 s by half. */

@@ -6,11 +6,15 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { convertEvent, NativePlane } from '../src/adapters/addon/native-plane.js';
-import { loadNative, uncomparedOutput } from '../src/adapters/addon/native.js';
-import type { NativeCounters, NativeLoad, NativeReplica } from '../src/adapters/addon/native.js';
+import {
+  loadNative,
+  type NativeCounters,
+  type NativeLoad,
+  type NativeReplica,
+  uncomparedOutput,
+} from '../src/adapters/addon/native.js';
 import { verbsOptions } from '../src/adapters/addon/verbs-options.js';
-import { defaultRdma, defaultVerbs } from '../src/api/config/config.js';
-import type { fabrics } from '../src/api/config/config.js';
+import { defaultRdma, defaultVerbs, type fabrics } from '../src/api/config/config.js';
 import { transferOptions } from '../src/transfer/defaults.js';
 import { unguarded } from '../src/engine/vm/guard.js';
 import { unprobed } from '../src/engine/vm/readiness.js';

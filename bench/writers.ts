@@ -6,13 +6,11 @@ import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';
 import { inBackground, program } from '../test/support/network-suite/scenario.js';
-import { guestAddress, Site } from '../test/support/network-suite/site.js';
-import type { SiteOptions } from '../test/support/network-suite/site.js';
+import { guestAddress, Site, type SiteOptions } from '../test/support/network-suite/site.js';
 import { writers } from '../test/support/network-suite/writers.js';
 import { withProtection } from '../test/support/steps/bed.js';
 import { runBenchmark } from './run-benchmark.js';
-import { unprotectedEventsIn, watchCluster } from './services/watch.js';
-import type { Watched } from './services/watch.js';
+import { unprotectedEventsIn, watchCluster, type Watched } from './services/watch.js';
 
 /** In this order, because the link stays slow. */
 const loads = {

@@ -1,10 +1,8 @@
 /** The launch script: one falcond per node of a cluster, on this machine. With --foreground it stays, and stops them when it is stopped. */
 import { loadCluster } from '../src/api/directory/cluster.js';
-import { helpRequested, parseCommandLine } from '../src/cli/command.js';
+import { type Command, helpRequested, parseCommandLine } from '../src/cli/command.js';
 import { commandHelp } from '../src/cli/help.js';
-import type { Command } from '../src/cli/command.js';
-import { endOf, launch, takeBack } from '../src/hosts/launch.js';
-import type { Launched } from '../src/hosts/launch.js';
+import { endOf, launch, type Launched, takeBack } from '../src/hosts/launch.js';
 import { bounds } from '../src/lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';

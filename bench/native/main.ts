@@ -7,12 +7,9 @@ import { Cluster } from '../services/cluster.js';
 import { meterCpu } from '../services/cpu.js';
 import { choices, integer, otherCheckout } from '../services/options.js';
 import { PlainGuest } from '../services/plain.js';
-import { withScratch, withStarted } from '../services/target.js';
-import type { GuestSetup, Target } from '../services/target.js';
-import { buildPrograms, loads, runLoad } from './loads.js';
-import type { LoadName, Programs } from './loads.js';
-import { report } from './report.js';
-import type { Run } from './report.js';
+import { type GuestSetup, type Target, withScratch, withStarted } from '../services/target.js';
+import { buildPrograms, type LoadName, loads, type Programs, runLoad } from './loads.js';
+import { report, type Run } from './report.js';
 
 /** With `auto`, connections are translated. */
 const clusters = {

@@ -1,11 +1,9 @@
 /** The tables of bench-native. Each figure is the median of its runs. */
 import { table } from '../../tools/reference/markdown.js';
-import { roles, threads } from '../services/cpu.js';
-import type { CpuTimes } from '../services/cpu.js';
+import { type CpuTimes, roles, threads } from '../services/cpu.js';
 import type { ClusterFigures } from '../services/watch.js';
 import { median } from '../statistics.js';
-import { loads } from './loads.js';
-import type { LoadName } from './loads.js';
+import { type LoadName, loads } from './loads.js';
 
 export interface Run {
   readonly load: LoadName;

@@ -2,19 +2,15 @@
 import { messageOf } from '../../src/lib/errors.js';
 import type { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { Cluster } from './cluster.js';
-import type { Deployment } from './cluster.js';
+import { Cluster, type Deployment } from './cluster.js';
 import { ColoPair } from './colo.js';
 import { buildImage } from './images.js';
-import { measureLoad, measureOutage, withIdleConnections } from './measure.js';
-import type { Outage, Run } from './measure.js';
+import { measureLoad, measureOutage, type Outage, type Run, withIdleConnections } from './measure.js';
 import type { Machine, Options, Replication } from './options.js';
 import { PlainGuest } from './plain.js';
-import { describe } from './results.js';
-import type { Build, Section } from './results.js';
+import { type Build, describe, type Section } from './results.js';
 import { schedule } from './schedule.js';
-import { withTarget } from './target.js';
-import type { Setup, Target } from './target.js';
+import { type Setup, type Target, withTarget } from './target.js';
 
 type RunsByLoad = Record<string, Run[]>;
 

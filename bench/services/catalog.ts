@@ -2,15 +2,16 @@
 import { address } from './constants.js';
 import type { ServiceName } from './dialogues.js';
 import {
+  type ClientSite,
   memcaslap,
   pgbench,
   preparePgbench,
   prepareSysbench,
   redisBenchmark,
   sysbench,
+  type Tool,
   wrk,
 } from './tools.js';
-import type { ClientSite, Tool } from './tools.js';
 
 export interface Load {
   readonly name: string;

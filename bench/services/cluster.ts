@@ -13,11 +13,15 @@ import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { limits } from './constants.js';
 import type { HostProcess } from './cpu.js';
-import { cliPath } from './options.js';
-import type { Replication } from './options.js';
+import { cliPath, type Replication } from './options.js';
 import type { GuestSetup, Target } from './target.js';
-import { isProtected, primaryAmong, unprotectedEventsIn, watchCluster } from './watch.js';
-import type { ClusterFigures } from './watch.js';
+import {
+  type ClusterFigures,
+  isProtected,
+  primaryAmong,
+  unprotectedEventsIn,
+  watchCluster,
+} from './watch.js';
 
 export interface Deployment extends Replication {
   readonly checkout: string;

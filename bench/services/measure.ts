@@ -3,13 +3,11 @@ import type { TakeoverStatus } from '../../src/api/admin/status.js';
 import type { Load } from './catalog.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './constants.js';
-import { meterCpu } from './cpu.js';
-import type { CpuTimes } from './cpu.js';
+import { type CpuTimes, meterCpu } from './cpu.js';
 import type { Latency, Throughput } from './parsers.js';
 import { withProbe } from './probe.js';
 import type { Setup, Target } from './target.js';
-import { primaryAmong } from './watch.js';
-import type { ClusterFigures } from './watch.js';
+import { type ClusterFigures, primaryAmong } from './watch.js';
 
 export interface Run extends Throughput, Partial<Latency> {
   readonly cpuMicrosPerRequest: CpuTimes | null;

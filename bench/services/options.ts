@@ -3,8 +3,7 @@ import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 
 import { FalconError } from '../../src/lib/errors.js';
-import { services } from './catalog.js';
-import type { Service } from './catalog.js';
+import { type Service, services } from './catalog.js';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 

@@ -2,15 +2,13 @@
  * A client in the clients' namespace, driven by probe.ts: `probe-main.js SERVICE PORT`.
  * It reads one command a line, answers each with a number, and exits if a command fails.
  */
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { connect as connectTls } from 'node:tls';
 
 import { monotonicMs, sleep } from '../../src/lib/time.js';
 import { address, limits } from './constants.js';
-import { dialogues } from './dialogues.js';
-import type { Exchange, ServiceName } from './dialogues.js';
+import { dialogues, type Exchange, type ServiceName } from './dialogues.js';
 
 const service = process.argv[2] as ServiceName;
 const target = { host: address, port: Number(process.argv[3]) };

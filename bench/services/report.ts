@@ -3,8 +3,15 @@ import { aligned } from '../../src/cli/columns.js';
 import type { RepairTotals } from '../../src/lib/stream-totals.js';
 import { roles, threads } from './cpu.js';
 import type { Run } from './measure.js';
-import { describe, medianOf, summarize, summarizeOutages } from './results.js';
-import type { LoadResult, OutageResult, Section } from './results.js';
+import {
+  describe,
+  type LoadResult,
+  medianOf,
+  type OutageResult,
+  type Section,
+  summarize,
+  summarizeOutages,
+} from './results.js';
 import type { Checkpoints } from './watch.js';
 
 type Row = Readonly<Record<string, string>>;

@@ -2,8 +2,7 @@
 import { mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { execute, outputOf } from '../../test/chaos/programs.js';
-import type { Argv } from '../../test/chaos/programs.js';
+import { type Argv, execute, outputOf } from '../../test/chaos/programs.js';
 import { address, limits } from './constants.js';
 import * as parse from './parsers.js';
 

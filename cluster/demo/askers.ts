@@ -3,12 +3,10 @@ import { spawn } from 'node:child_process';
 import { createHash, randomUUID } from 'node:crypto';
 import { get as getPlain } from 'node:http';
 import { Agent, get } from 'node:https';
-import { createInterface } from 'node:readline';
-import type { Interface } from 'node:readline';
+import { createInterface, type Interface } from 'node:readline';
 
 import { monotonicMs, sleep } from '../../src/lib/time.js';
-import { addressOf } from './outside.js';
-import type { Downloads } from './outside.js';
+import { addressOf, type Downloads } from './outside.js';
 
 const connectAllMs = 30_000;
 const connectPauseMs = 200;

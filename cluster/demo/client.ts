@@ -9,8 +9,7 @@
 import { createInterface } from 'node:readline';
 
 import { monotonicMs, sleep } from '../../src/lib/time.js';
-import { KeyClient } from './key-client.js';
-import type { KeyClientOptions } from './key-client.js';
+import { KeyClient, type KeyClientOptions } from './key-client.js';
 import { SharingClients } from './sharing-clients.js';
 
 const connectMs = 5_000;

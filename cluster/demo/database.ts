@@ -11,8 +11,7 @@ import { withHosts } from '../../src/hosts/open-cluster.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { databaseArguments } from './askers.js';
-import { limits, reach } from './stage.js';
-import type { Stage } from './stage.js';
+import { limits, reach, type Stage } from './stage.js';
 
 const second = 1000;
 const checkMs = 120 * second;

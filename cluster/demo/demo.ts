@@ -7,10 +7,8 @@ import { randomInt } from 'node:crypto';
 
 import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { Random } from '../../src/lib/random.js';
-import { demoHelp, demoOptions } from './options.js';
-import type { DemoOptions } from './options.js';
-import { makeReport, reportLines } from './report.js';
-import type { DemoReport, Kill } from './report.js';
+import { demoHelp, demoOptions, type DemoOptions } from './options.js';
+import { type DemoReport, type Kill, makeReport, reportLines } from './report.js';
 import { sharedClockMs } from './key-client.js';
 import type { RemoteClient } from './remote-client.js';
 import { limits, runProgram, Stage } from './stage.js';

@@ -6,8 +6,7 @@
 import { randomInt } from 'node:crypto';
 
 import { callDaemon } from '../../src/api/admin/client.js';
-import { nodePaths } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, nodePaths } from '../../src/api/directory/cluster.js';
 import type {
   DivergenceReport,
   DivergenceStatus,
@@ -19,13 +18,10 @@ import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
 import { Random } from '../../src/lib/random.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { divergenceLines, judgeDivergence } from './divergence-report.js';
-import type { DivergenceDemoReport } from './divergence-report.js';
+import { type DivergenceDemoReport, divergenceLines, judgeDivergence } from './divergence-report.js';
 import { sharedClockMs, valueOf } from './key-client.js';
-import { findValue, flipBit, guestMemory } from './memory-fault.js';
-import type { MemoryFault } from './memory-fault.js';
-import { divergenceDemoHelp, divergenceDemoOptions } from './options.js';
-import type { DivergenceDemoOptions } from './options.js';
+import { findValue, flipBit, guestMemory, type MemoryFault } from './memory-fault.js';
+import { divergenceDemoHelp, divergenceDemoOptions, type DivergenceDemoOptions } from './options.js';
 import type { RemoteClient } from './remote-client.js';
 import { editConfig, limits, runProgram, Stage } from './stage.js';
 

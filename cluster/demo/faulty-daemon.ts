@@ -2,8 +2,11 @@
  * falcond with a fault, for demos and tests: in the input of one node's guest, texts are replaced by others of the same
  * length, so that this guest alone responds differently. `withFaultyInput` in troubles.ts selects it. It is not shipped.
  */
-import { loadNative } from '../../src/adapters/addon/native.js';
-import type { NativeReplica, NativeReplicaOptions } from '../../src/adapters/addon/native.js';
+import {
+  loadNative,
+  type NativeReplica,
+  type NativeReplicaOptions,
+} from '../../src/adapters/addon/native.js';
 import { loadTestAddon } from '../../test/support/test-addon.js';
 
 export interface InputFault {

@@ -15,10 +15,8 @@ import { waitUntil } from '../../src/lib/time.js';
 import { IpmiBmc } from '../../test/support/bmc.js';
 import { Machines } from '../../test/support/machines.js';
 import { sharedClockMs } from './key-client.js';
-import { fleetDemoHelp, fleetDemoOptions } from './options.js';
-import type { FleetDemoOptions } from './options.js';
-import { RemoteClient } from './remote-client.js';
-import type { Tally } from './remote-client.js';
+import { fleetDemoHelp, fleetDemoOptions, type FleetDemoOptions } from './options.js';
+import { RemoteClient, type Tally } from './remote-client.js';
 import { runProgram } from './stage.js';
 
 const hosts = ['h1', 'h2', 'h3', 'h4', 'h5'] as const;

@@ -6,12 +6,10 @@
  * may be there or not, and proves nothing. The connection is never made anew: if it ends, that is a result.
  */
 import { createHash } from 'node:crypto';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 import { Random } from '../../src/lib/random.js';
-import { encodeCommand, ReplyParser } from './resp.js';
-import type { Reply } from './resp.js';
+import { encodeCommand, type Reply, ReplyParser } from './resp.js';
 
 export interface KeyClientOptions {
   readonly host: string;

@@ -2,8 +2,7 @@
  * A libvirt host and a client on one LAN, in network namespaces of their own. A cluster that appears in `cluster` is cabled
  * to that LAN, as its hosts would be.
  */
-import { execFile, execFileSync, spawn, spawnSync } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -10,10 +10,8 @@ import { join } from 'node:path';
 
 import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { Random } from '../../src/lib/random.js';
-import { proveDatabase, startDatabase } from './database.js';
-import type { Proof } from './database.js';
-import { demoHelp, serviceDemoOptions } from './options.js';
-import type { Service, ServiceDemoOptions } from './options.js';
+import { type Proof, proveDatabase, startDatabase } from './database.js';
+import { demoHelp, type Service, serviceDemoOptions, type ServiceDemoOptions } from './options.js';
 import { RemoteProgram } from './remote-client.js';
 import type { SessionTally, SessionWord } from './session-client.js';
 import { editConfig, limits, reach, runProgram, Stage } from './stage.js';

@@ -13,6 +13,7 @@ import { createInterface } from 'node:readline';
 
 import { monotonicMs } from '../../src/lib/time.js';
 import {
+  type Asker,
   Browser,
   connected,
   DatabaseSession,
@@ -23,9 +24,7 @@ import {
   SshSession,
   time,
 } from './askers.js';
-import type { Asker } from './askers.js';
-import { services } from './options.js';
-import type { Service } from './options.js';
+import { type Service, services } from './options.js';
 import { Downloads, serveLeases, serveNames } from './outside.js';
 
 export type SessionWord = 'go' | 'rest' | 'tally';

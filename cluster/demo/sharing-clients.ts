@@ -4,14 +4,11 @@
  * found by what they saw (registers.ts). Nobody uses a key while somebody writes it: in which order guests take what is under way
  * at the same time is not promised. No connection is ever made anew.
  */
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 import { Random } from '../../src/lib/random.js';
-import { contradictions } from './registers.js';
-import type { Operation } from './registers.js';
-import { encodeCommand, ReplyParser } from './resp.js';
-import type { Reply } from './resp.js';
+import { contradictions, type Operation } from './registers.js';
+import { encodeCommand, type Reply, ReplyParser } from './resp.js';
 
 export interface SharedTally {
   readonly clients: number;

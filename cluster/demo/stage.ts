@@ -2,8 +2,7 @@
  * What every demonstration stands on: a cluster in a directory of its own, the operator's commands, a client, and a
  * clock that ends it. Whatever happens, ctrl-C included, end() takes the cluster down and removes its directory.
  */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import {
   cpSync,
   existsSync,
@@ -17,8 +16,7 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
-import { loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
 import { explainingLine } from '../../src/api/host/last-words.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
@@ -28,8 +26,7 @@ import { Interrupt } from '../../src/lib/interrupt.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
-import { RemoteClient } from './remote-client.js';
-import type { RemoteProgram } from './remote-client.js';
+import { RemoteClient, type RemoteProgram } from './remote-client.js';
 
 const second = 1000;
 export const limits = {

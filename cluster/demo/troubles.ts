@@ -5,8 +5,7 @@ import { connect } from 'node:net';
 import { fileURLToPath } from 'node:url';
 
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
-import { nodePaths } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, nodePaths } from '../../src/api/directory/cluster.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { InputFault } from './faulty-daemon.js';

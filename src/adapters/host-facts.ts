@@ -23,16 +23,18 @@ import { readTrimmed } from '../lib/optional-file.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
 import { bridgesHere } from './host/bridge.js';
-import { confinement } from './host/confinement.js';
-import type { Confinement } from './host/confinement.js';
+import { confinement, type Confinement } from './host/confinement.js';
 import { hasKvm } from './qemu/accelerator.js';
-import { dropsInvalid, familiesDroppingInvalid, forwards, verdictsOf } from './host/firewall.js';
-import type { Verdicts } from './host/firewall.js';
+import {
+  dropsInvalid,
+  familiesDroppingInvalid,
+  forwards,
+  type Verdicts,
+  verdictsOf,
+} from './host/firewall.js';
 import { SpanningTree } from './host/spanning-tree.js';
-import { whyUnconfined } from './qemu/confinement.js';
-import type { Unconfined } from './qemu/confinement.js';
-import { installedQemu, newerQemuVersion, qemuVersionOf } from './qemu/qemu-version.js';
-import type { ConfiguredVm } from './qemu/qemu-version.js';
+import { type Unconfined, whyUnconfined } from './qemu/confinement.js';
+import { type ConfiguredVm, installedQemu, newerQemuVersion, qemuVersionOf } from './qemu/qemu-version.js';
 
 export interface RdmaPort {
   readonly device: string;

@@ -7,8 +7,7 @@ import { dirname, join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
 import { whyNoPort } from '../lib/bridge-port.js';
-import { mebibyte } from '../lib/disks.js';
-import type { DiskPlace } from '../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { NewDevices } from '../lib/hardware.js';
 import { openFile } from '../lib/open-file.js';

@@ -18,8 +18,7 @@ import { hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { Relied } from '../ports/data-plane.js';
-import { incomingOf, isAwaited, isMember } from './backup.js';
-import type { Backup, Member } from './backup.js';
+import { type Backup, incomingOf, isAwaited, isMember, type Member } from './backup.js';
 import { isSlow, lagOf } from './lag.js';
 import type { BackupsFacts, PeerFacts, Rule } from './types.js';
 

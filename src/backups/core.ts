@@ -13,8 +13,17 @@ import { countOnAdoption, hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { View } from '../wire/viewstamp.js';
-import { assertTransition, incomingOf, isAwaited, isMember } from './backup.js';
-import type { Backup, Incoming, Loaded, Member, Transition } from './backup.js';
+import {
+  assertTransition,
+  type Backup,
+  type Incoming,
+  incomingOf,
+  isAwaited,
+  isMember,
+  type Loaded,
+  type Member,
+  type Transition,
+} from './backup.js';
 import {
   candidatesOf,
   catchesUp,

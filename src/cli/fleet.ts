@@ -4,8 +4,7 @@ import { join } from 'node:path';
 
 import { isRecord } from '../api/schema.js';
 import type { Scope, ScopeKind } from '../fleet/types.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
+import { openCluster, type OpenCluster } from '../hosts/open-cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
 import type { Options, OptionSpecs } from './command.js';

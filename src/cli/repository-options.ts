@@ -4,8 +4,12 @@ import { basename } from 'node:path';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { parseBytes } from '../lib/typed-values.js';
-import { isPointLabel, pointOfName, requirePointLabel } from '../operations/archive/points.js';
-import type { PointChoice } from '../operations/archive/points.js';
+import {
+  isPointLabel,
+  type PointChoice,
+  pointOfName,
+  requirePointLabel,
+} from '../operations/archive/points.js';
 import type { RepositoryOrder } from '../operations/archive/repository.js';
 import type { Retention } from '../operations/archive/retention.js';
 import type { Options, OptionSpecs, Output } from './command.js';

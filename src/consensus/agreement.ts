@@ -1,8 +1,6 @@
 /** Compares two logs: the view of an op, the end of their common prefix, and where replication starts. */
-import { agreementOp } from '../wire/view-table.js';
-import type { LogBase, LogTail } from '../wire/view-table.js';
-import { zeroViewstamp } from '../wire/viewstamp.js';
-import type { Op, Viewstamp } from '../wire/viewstamp.js';
+import { agreementOp, type LogBase, type LogTail } from '../wire/view-table.js';
+import { type Op, type Viewstamp, zeroViewstamp } from '../wire/viewstamp.js';
 import { assert } from '../lib/assert.js';
 
 export const emptyTail: LogTail = { last: zeroViewstamp, commitOp: 0, table: [] };

@@ -33,8 +33,7 @@ import {
   onViewState,
 } from './recv-view-state.js';
 import { onVote, onVoteReply } from './recv-vote.js';
-import { State, trace } from './state.js';
-import type { Peer } from './state.js';
+import { type Peer, State, trace } from './state.js';
 import {
   considerHandOver,
   onInputHeld,

@@ -9,8 +9,7 @@
  */
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
-import { compareVersions } from '../wire/membership.js';
-import type { Member, Membership, MembershipVersion } from '../wire/membership.js';
+import { compareVersions, type Member, type Membership, type MembershipVersion } from '../wire/membership.js';
 import type { View } from '../wire/viewstamp.js';
 import { isQuorum } from './quorum.js';
 import type { NodeId, Seats } from './types.js';

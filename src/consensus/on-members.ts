@@ -2,8 +2,7 @@
 import { assert } from '../lib/assert.js';
 import { onStaleView } from './recv-view-state.js';
 import { loseElection } from './recv-vote.js';
-import { armElection, dropCandidacy, seat } from './state.js';
-import type { State } from './state.js';
+import { armElection, dropCandidacy, seat, type State } from './state.js';
 import type { Event } from './types.js';
 
 export function onMembers(s: State, { seats, view, recovered }: Extract<Event, { type: 'members' }>): void {

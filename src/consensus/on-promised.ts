@@ -5,8 +5,7 @@
 import { assert } from '../lib/assert.js';
 import { joinView } from './recv-follow.js';
 import { beginCandidacy, decideVote } from './recv-vote.js';
-import { setRole, trace } from './state.js';
-import type { State } from './state.js';
+import { setRole, type State, trace } from './state.js';
 import type { Event } from './types.js';
 
 export function onPromised(s: State, event: Extract<Event, { type: 'promised' }>): void {

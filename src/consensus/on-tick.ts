@@ -4,8 +4,7 @@ import { askAgain, abandonAsking, mayStand, startAsking } from './recv-pre-vote.
 import { acceptPrimary, sendTail } from './recv-follow.js';
 import { retryPeers } from './recv-view-state.js';
 import { askForVotes, loseElection, slowVotersMs, standWhenLeaseOver } from './recv-vote.js';
-import { armElection, requestPromise, resetReplication, resign, trace } from './state.js';
-import type { State } from './state.js';
+import { armElection, requestPromise, resetReplication, resign, type State, trace } from './state.js';
 import { randomBetween } from './timer.js';
 import { considerHandOver, targetLost, transferTick } from './transfer.js';
 import type { Event, Milliseconds, NodeId } from './types.js';

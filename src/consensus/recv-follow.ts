@@ -14,13 +14,14 @@ import {
   adoptView,
   armElection,
   dropCandidacy,
+  type MessageOf,
   refuseStaleView,
   requestPromise,
   send,
   setRole,
+  type State,
   trace,
 } from './state.js';
-import type { MessageOf, State } from './state.js';
 import { settleTransfer } from './transfer.js';
 import type { NodeId } from './types.js';
 

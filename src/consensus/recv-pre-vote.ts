@@ -4,12 +4,10 @@
  * 4.2.3).
  */
 import { assert } from '../lib/assert.js';
-import type { View } from '../wire/viewstamp.js';
-import { compareViewstamps } from '../wire/viewstamp.js';
+import { compareViewstamps, type View } from '../wire/viewstamp.js';
 import { isQuorum } from './quorum.js';
 import { slowVotersMs } from './recv-vote.js';
-import { armElection, refuseStaleView, requestPromise, send } from './state.js';
-import type { MessageOf, State } from './state.js';
+import { armElection, type MessageOf, refuseStaleView, requestPromise, send, type State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
 import type { NodeId } from './types.js';
 

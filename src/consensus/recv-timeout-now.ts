@@ -2,8 +2,7 @@
  * TimeoutNow: the primary has relinquished this view's lease for good, and names this replica as its
  * successor. The successor campaigns at once in the next view, without a pre-vote.
  */
-import { requestPromise, trace } from './state.js';
-import type { MessageOf, State } from './state.js';
+import { type MessageOf, requestPromise, type State, trace } from './state.js';
 import type { NodeId } from './types.js';
 
 /** Rule "stale TimeoutNow": it is valid only from the current view's primary, at a replica that follows it. */

@@ -6,8 +6,7 @@ import { assert } from '../lib/assert.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { Op } from '../wire/viewstamp.js';
 import { feedStart } from './agreement.js';
-import { resetReplication, resign, send, trace } from './state.js';
-import type { MessageOf, Peer, State } from './state.js';
+import { type MessageOf, type Peer, resetReplication, resign, send, type State, trace } from './state.js';
 import { targetLost } from './transfer.js';
 import type { Event, NodeId } from './types.js';
 

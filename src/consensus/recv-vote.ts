@@ -4,21 +4,22 @@
  * A TimeoutNow waives only the lease rule, because its sender has relinquished the lease for good.
  */
 import { assert } from '../lib/assert.js';
-import { compareViewstamps } from '../wire/viewstamp.js';
-import type { View } from '../wire/viewstamp.js';
+import { compareViewstamps, type View } from '../wire/viewstamp.js';
 import { isQuorum, quorumSize } from './quorum.js';
 import {
   adoptView,
   armElection,
+  type Candidacy,
   dropCandidacy,
+  type MessageOf,
   requestPromise,
   resetReplication,
   send,
   setRole,
+  type State,
   trace,
   voteStorageMs,
 } from './state.js';
-import type { Candidacy, MessageOf, State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
 import { settleTransfer } from './transfer.js';
 import type { Milliseconds, NodeId } from './types.js';

@@ -11,8 +11,7 @@
  *    is exact.
  */
 import { assert } from '../lib/assert.js';
-import { noBase } from '../wire/view-table.js';
-import type { LogBase, LogTail } from '../wire/view-table.js';
+import { type LogBase, type LogTail, noBase } from '../wire/view-table.js';
 import type { Op, View, Viewstamp } from '../wire/viewstamp.js';
 import { Timeout, randomBetween } from './timer.js';
 import type { CoreOptions, Effect, HardState, Message, Milliseconds, NodeId, Role, Seats } from './types.js';

@@ -11,8 +11,7 @@
  * one of them wins.
  */
 import { assert } from '../lib/assert.js';
-import { finishTransfer, requestPromise, send, voteStorageMs } from './state.js';
-import type { State } from './state.js';
+import { finishTransfer, requestPromise, send, type State, voteStorageMs } from './state.js';
 import type { Event, NodeId } from './types.js';
 
 /** Why `node` cannot be the target; null: it can. */

@@ -1,6 +1,5 @@
 /** The exit status of a daemon that has failed. Under its unit, the status decides whether systemd starts it again. */
-import { exitCodes } from '../lib/errors.js';
-import type { FalconError } from '../lib/errors.js';
+import { exitCodes, type FalconError } from '../lib/errors.js';
 
 /** `leavesGuest`: a QEMU waits for the next daemon. */
 export function exitStatusOf(

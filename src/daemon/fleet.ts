@@ -4,8 +4,7 @@ import type { Logger } from 'pino';
 
 import type { NativeReplica } from '../adapters/addon/native.js';
 import type { AdminParams } from '../api/admin/admin-requests.js';
-import { nodePaths } from '../api/directory/cluster.js';
-import type { Cluster } from '../api/directory/cluster.js';
+import { type Cluster, nodePaths } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import type { FleetEvent, FleetStatus } from '../api/admin/fleet.js';
 import type { AdminHandlers } from '../api/admin/server.js';
@@ -25,8 +24,7 @@ import { KvmHosts } from '../manager/kvm.js';
 import { Manager } from '../manager/manager.js';
 import { checkedHost, orderOf } from '../manager/order.js';
 import { simulatedHosts, simulatedVms } from '../manager/simulator.js';
-import { entryKinds } from '../ports/data-plane.js';
-import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
+import { type DataPlane, entryKinds, type PlaneEvent } from '../ports/data-plane.js';
 import { decodeEntry } from '../wire/entry.js';
 import { Journal } from './observe/journal.js';
 

@@ -2,13 +2,11 @@
 /** falcond: one replica of one virtual machine. */
 import { fstatSync } from 'node:fs';
 import { getSystemErrorName, inspect, parseArgs } from 'node:util';
-import { pino } from 'pino';
-import type { Logger } from 'pino';
+import { type Logger, pino } from 'pino';
 
 import { loadNative } from '../adapters/addon/native.js';
 import { committedLayout } from '../adapters/disks/redo-log.js';
-import { keepLastGood, loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
-import type { Cluster } from '../api/directory/cluster.js';
+import { type Cluster, keepLastGood, loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { storeLayout } from '../api/directory/disk-layout.js';
 import { useTimeouts } from '../api/config/timeouts.js';
 import { hasGuest } from '../api/host/lifecycle.js';

@@ -14,8 +14,7 @@ import type { Parts } from './parts.js';
 import { logRdmaLink } from './observe/rdma-link.js';
 import { watchSnapshots } from './archive/snapshot-watch.js';
 import { showGuest } from './show-guest.js';
-import { probeService, watchHost } from './observe/watch.js';
-import type { WatchPorts } from './observe/watch.js';
+import { probeService, watchHost, type WatchPorts } from './observe/watch.js';
 
 export function startPeriodicJobs(parts: Parts, beacon: Beacon): SideJob[] {
   const { config, node, paths } = parts.stored;

@@ -2,17 +2,20 @@
 import { HostLoad } from '../adapters/host/host-load.js';
 import type { NodeId } from '../consensus/types.js';
 import type { ReplicaEngine } from '../engine/replica.js';
-import { LeaderPlacement } from '../guest/leader-placement.js';
-import type { Candidate, Move, PlacementFacts, PlacementOptions } from '../guest/leader-placement.js';
+import {
+  type Candidate,
+  LeaderPlacement,
+  type Move,
+  type PlacementFacts,
+  type PlacementOptions,
+} from '../guest/leader-placement.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import type { Random } from '../lib/random.js';
-import { inEngine } from '../lib/side-job.js';
-import type { SideJob } from '../lib/side-job.js';
+import { inEngine, type SideJob } from '../lib/side-job.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
-import { decodeOffer, encodeOffer } from '../wire/placement-mail.js';
-import type { HostOffer } from '../wire/placement-mail.js';
+import { decodeOffer, encodeOffer, type HostOffer } from '../wire/placement-mail.js';
 import { MemberNames } from './member-names.js';
 import type { Recorder } from './observe/recorder.js';
 

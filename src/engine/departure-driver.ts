@@ -1,7 +1,11 @@
 /** Answers `depart`: it gathers the facts for src/guest/departure.ts, and carries out its steps. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { Departure } from '../guest/departure.js';
-import type { DepartureFacts, DepartureReason, DepartureStep } from '../guest/departure.js';
+import {
+  Departure,
+  type DepartureFacts,
+  type DepartureReason,
+  type DepartureStep,
+} from '../guest/departure.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import type { ReplicaEngine } from './replica.js';

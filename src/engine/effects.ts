@@ -9,10 +9,8 @@ import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
 import type { GuestKeeper } from './vm/guest-keeper.js';
 import type { Handover } from './members/handover.js';
-import { command } from './plane-commands.js';
-import type { PlaneCommand } from './plane-commands.js';
-import { StoreJob } from './store-job.js';
-import type { StoreJobPorts } from './store-job.js';
+import { command, type PlaneCommand } from './plane-commands.js';
+import { StoreJob, type StoreJobPorts } from './store-job.js';
 import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 

@@ -5,8 +5,7 @@
 import type { Milliseconds } from '../consensus/types.js';
 import { HostPolicy } from './host-policy.js';
 import { carryOut } from './orders.js';
-import { FleetState } from './state.js';
-import type { FleetData } from './state.js';
+import { type FleetData, FleetState } from './state.js';
 import type {
   FleetCommand,
   FleetEntry,

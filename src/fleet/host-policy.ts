@@ -8,11 +8,16 @@
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import { falconCommand } from '../lib/shell.js';
-import { nextState, troubledStates } from './host-states.js';
-import type { HostEvent, HostState } from './host-states.js';
+import { type HostEvent, type HostState, nextState, troubledStates } from './host-states.js';
 import type { FleetState } from './state.js';
-import { isSameToken } from './types.js';
-import type { Activity, FindingOf, HostAction, HostRecord, Token } from './types.js';
+import {
+  type Activity,
+  type FindingOf,
+  type HostAction,
+  type HostRecord,
+  isSameToken,
+  type Token,
+} from './types.js';
 
 /** The retry delay for a failing BMC doubles from the first value up to the second. */
 const powerRestMinMs = 2_000;

@@ -1,10 +1,8 @@
 /** What operators ask for: carried out, or refused with the reason, in the same way by every member of the manager. */
 import { falconCommand } from '../lib/shell.js';
-import { scopeKinds } from './types.js';
+import { type HostSpec, type Order, type Refusal, type Scope, scopeKinds, type VmSpec } from './types.js';
 import { isSettingName, refusesValue } from './settings.js';
-import { keyOf } from './state.js';
-import type { FleetState } from './state.js';
-import type { HostSpec, Order, Refusal, Scope, VmSpec } from './types.js';
+import { type FleetState, keyOf } from './state.js';
 
 export function carryOut(state: FleetState, order: Order): Refusal {
   const { data } = state;

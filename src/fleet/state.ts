@@ -1,7 +1,6 @@
 /** What all members of the manager know of the fleet, and what can be read off it without a decision. */
 import type { Milliseconds } from '../consensus/types.js';
-import { settingTable } from './settings.js';
-import type { SettingName } from './settings.js';
+import { type SettingName, settingTable } from './settings.js';
 import type { FleetNote, HostRecord, Refusal, Scope, VmRecord } from './types.js';
 
 /** Orders whose outcome is remembered, so that one that was sent twice is carried out once. More than an entry can have. */

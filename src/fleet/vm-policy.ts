@@ -8,8 +8,15 @@ import { assert } from '../lib/assert.js';
 import { nextHost } from './placement.js';
 import { demandText } from './room.js';
 import type { FleetState } from './state.js';
-import { isSameToken } from './types.js';
-import type { FindingOf, HostRecord, MemberRecord, Token, VmAction, VmRecord } from './types.js';
+import {
+  type FindingOf,
+  type HostRecord,
+  isSameToken,
+  type MemberRecord,
+  type Token,
+  type VmAction,
+  type VmRecord,
+} from './types.js';
 
 /** After a successor that could not be made. */
 const restMs = 10_000;

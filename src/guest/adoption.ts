@@ -11,8 +11,7 @@
  */
 import { entryKinds } from '../ports/data-plane.js';
 import type { GuestMark } from '../ports/guest.js';
-import { viewOfOp } from '../wire/view-table.js';
-import type { LogTail } from '../wire/view-table.js';
+import { type LogTail, viewOfOp } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { LoggedEntry } from './bootable-set.js';
 import type { EndReason } from './disruptions.js';

@@ -10,10 +10,8 @@ import { assert } from '../lib/assert.js';
 import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import { decideDisruption } from './disruptions.js';
-import type { Disruption, EndReason } from './disruptions.js';
-import { assertTransition, reportedBootOp } from './state.js';
-import type { Conditions, GuestState, Running } from './state.js';
+import { decideDisruption, type Disruption, type EndReason } from './disruptions.js';
+import { assertTransition, type Conditions, type GuestState, reportedBootOp, type Running } from './state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
 
 export type GuestSummary = Pick<GuestReport, 'phase' | 'conditions' | 'bootOp' | 'syncOp' | 'admittedBootOp'>;

@@ -3,8 +3,7 @@
  * disks as a member does (generations.ts), so the same rule holds: two states can differ only where either
  * has a stamp after their newest common generation.
  */
-import { isDiskHistory } from '../wire/disk-history.js';
-import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
+import { type Branch, type DiskHistory, type ExtentRun, isDiskHistory } from '../wire/disk-history.js';
 import { commonGeneration, DiskGenerations, unnumbered } from './generations.js';
 
 export { isDiskHistory };

@@ -6,8 +6,7 @@ import type { NodeId } from '../consensus/types.js';
 import { faultsOf, impairmentOf, impairments } from '../health/faults.js';
 import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
-import { hasMember } from './in-sync.js';
-import type { SetMembership } from './in-sync.js';
+import { hasMember, type SetMembership } from './in-sync.js';
 
 export type Rank =
   /** The guest is in sync and running. */

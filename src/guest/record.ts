@@ -10,14 +10,10 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import { fieldsOf } from '../wire/unpacked.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import { isMediaOrder, laterMedia } from './media.js';
-import type { MediaOrder } from './media.js';
-import { isArchiveRun, isScheduleOrder, later } from './schedule.js';
-import type { ArchiveRun, ScheduleOrder } from './schedule.js';
-import { isLaterOrder, isShapeOrder } from './shape.js';
-import type { ShapeOrder } from './shape.js';
-import { desiredStates, haltCauses } from './verdict.js';
-import type { DesiredState, HaltCause } from './verdict.js';
+import { isMediaOrder, laterMedia, type MediaOrder } from './media.js';
+import { type ArchiveRun, isArchiveRun, isScheduleOrder, later, type ScheduleOrder } from './schedule.js';
+import { isLaterOrder, isShapeOrder, type ShapeOrder } from './shape.js';
+import { type DesiredState, desiredStates, type HaltCause, haltCauses } from './verdict.js';
 
 export interface PowerOrder {
   /** Of two power orders, the later view wins, and within a view the higher `count`. */

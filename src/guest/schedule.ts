@@ -6,8 +6,7 @@ import { bounds } from '../lib/bounds.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 import type { DiskDifferences } from './disk-differences.js';
-import { isTenure, isUnsettled } from './tenure.js';
-import type { Tenure } from './tenure.js';
+import { isTenure, isUnsettled, type Tenure } from './tenure.js';
 
 /**
  * The version of a replicated setting. The one from the later view wins, and within a view the one with the

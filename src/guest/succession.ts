@@ -15,8 +15,7 @@ import { leastImpaired } from '../health/compare.js';
 import { faultsOf } from '../health/faults.js';
 import { assert } from '../lib/assert.js';
 import type { DiskOrigin } from './disk-origin.js';
-import type { RankedMember } from './rank.js';
-import { isInSync } from './rank.js';
+import { isInSync, type RankedMember } from './rank.js';
 import type { GuestState } from './state.js';
 
 export interface SuccessionFacts {

@@ -3,8 +3,15 @@
  * against a fault that all members share.
  */
 import type { NodeId } from '../consensus/types.js';
-import { impairmentOf, impairments, severityOf, unreadyTexts } from './faults.js';
-import type { Fault, Faulty, UnreadyCode } from './faults.js';
+import {
+  type Fault,
+  type Faulty,
+  impairmentOf,
+  impairments,
+  severityOf,
+  type UnreadyCode,
+  unreadyTexts,
+} from './faults.js';
 import type { Cluster, Member } from './types.js';
 
 /** Whether the member is eligible for an immediate failover. */

@@ -30,8 +30,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import { hasNoState, isEligible, objectionTo, successorFor, whoMayLead } from './compare.js';
-import { impairmentOf, impairments } from './faults.js';
-import type { Fault } from './faults.js';
+import { type Fault, impairmentOf, impairments } from './faults.js';
 import { GuestRules } from './guest-rules.js';
 import { HostRules } from './host-rules.js';
 import { StallRules } from './stall-rules.js';

@@ -5,8 +5,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Observation } from '../guard/types.js';
 import { hasNoState, isEligible, successorFor } from './compare.js';
-import { impairmentOf, impairments } from './faults.js';
-import type { Fault } from './faults.js';
+import { type Fault, impairmentOf, impairments } from './faults.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
 
 /** A failed handover is retried after this many grace periods (`graceMs`). */

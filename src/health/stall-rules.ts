@@ -4,8 +4,7 @@
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasNoState, leastImpaired } from './compare.js';
-import { impairmentOf, impairments, stallOf } from './faults.js';
-import type { Fault, StoppingFault } from './faults.js';
+import { type Fault, impairmentOf, impairments, stallOf, type StoppingFault } from './faults.js';
 import type { HealthOptions, Member, Step } from './types.js';
 
 interface Stall {

@@ -11,8 +11,7 @@ import { closeSync, watchFile } from 'node:fs';
 
 import { loadNative, withNativeErrors } from '../adapters/addon/native.js';
 import { Conntrack, tracksConnections } from '../adapters/host/conntrack.js';
-import { readLanRecord } from '../api/directory/lan-record.js';
-import type { LanRecord } from '../api/directory/lan-record.js';
+import { type LanRecord, readLanRecord } from '../api/directory/lan-record.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';

@@ -2,13 +2,11 @@
 import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
-import type { Readable } from 'node:stream';
+import { pipeline, type Readable } from 'node:stream';
 
 import { usedBytes } from '../adapters/host-facts.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
-import { bootDirectory, mediaDirectory, nodePaths } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { bootDirectory, type ClusterPlace, mediaDirectory, nodePaths } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';

@@ -10,10 +10,14 @@ import { dataBytes } from '../adapters/data-bytes.js';
 import { existingPart, freeBytes } from '../adapters/host-facts.js';
 import { diskObjection } from '../adapters/new-devices.js';
 import type { ClusterConfig } from '../api/config/config.js';
-import { diskPlaces, nodeNamed, nodePaths, writeConfig } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
-import { withDiskPlacement } from '../api/directory/disk-placement.js';
-import type { DiskPlacement } from '../api/directory/disk-placement.js';
+import {
+  type ClusterPlace,
+  diskPlaces,
+  nodeNamed,
+  nodePaths,
+  writeConfig,
+} from '../api/directory/cluster.js';
+import { type DiskPlacement, withDiskPlacement } from '../api/directory/disk-placement.js';
 import { journalOfStopped } from '../api/host/stopped-journal.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';

@@ -6,25 +6,26 @@ import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 
 import { DiskNoteFile, readNote } from '../adapters/disks/disk-files.js';
 import {
+  type DiskHistory,
+  type DiskLayout,
   DiskUpdate,
   isDevice,
   isDiskHistory,
+  type PageWrite,
   readDisk,
   requirePlaces,
   requireUpdateRoom,
+  type SettledDisks,
   settleDisks,
 } from '../adapters/disks/disk-update.js';
-import type { DiskHistory, DiskLayout, PageWrite, SettledDisks } from '../adapters/disks/disk-update.js';
 import { committedLayout, keepEarlierImage } from '../adapters/disks/redo-log.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
-import { takeLock } from '../adapters/lock.js';
-import type { Lock } from '../adapters/lock.js';
+import { type Lock, takeLock } from '../adapters/lock.js';
 import { lockArchive } from '../adapters/archive/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
 import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { returningDisks, storeLayout, withLayout } from '../api/directory/disk-layout.js';
-import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
-import type { StandbyRecord } from '../api/directory/standby.js';
+import { standbyRecord, type StandbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import {
   storedDiskOrigin,
   storedRecord,

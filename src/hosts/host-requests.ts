@@ -13,13 +13,17 @@ import {
   lowerCaseName,
   tcpPort,
 } from '../api/fields.js';
-import { returns } from '../api/admin/request-table.js';
-import type { HandlersOf, InputOf, ParamsOf, RequestTable, ResultOf } from '../api/admin/request-table.js';
+import {
+  type HandlersOf,
+  type InputOf,
+  type ParamsOf,
+  type RequestTable,
+  type ResultOf,
+  returns,
+} from '../api/admin/request-table.js';
 import { cpuSpecSchema } from '../api/config/vm-config.js';
-import { secretPattern, secretSteps } from '../api/directory/secret.js';
-import type { SecretState } from '../api/directory/secret.js';
-import { shapeSchema } from '../api/directory/vm-shape.js';
-import type { ShapeOrder } from '../api/directory/vm-shape.js';
+import { secretPattern, type SecretState, secretSteps } from '../api/directory/secret.js';
+import { type ShapeOrder, shapeSchema } from '../api/directory/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
 import type { Bridge } from '../lib/bridge-port.js';
 import type { HostId } from '../lib/host-id.js';

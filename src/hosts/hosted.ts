@@ -2,8 +2,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { nodePaths, openPlace } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, nodePaths, openPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { clusterName } from '../api/fields.js';
 import { parse } from '../api/schema.js';

@@ -2,8 +2,7 @@
  * Starts daemons on this machine where systemd does not: detached, each in a session of its own, and in the network namespaces
  * that the configuration names. A start that fails is taken back.
  */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, fstatSync, mkdirSync, openSync, renameSync, statSync, writeSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -11,13 +10,11 @@ import { join, resolve } from 'node:path';
 import { joinBridges } from '../adapters/host/bridge.js';
 import { joinUplink } from '../adapters/host/uplink.js';
 import { guestFiles } from '../adapters/qemu/guest-files.js';
-import { takeLock } from '../adapters/lock.js';
-import type { Lock } from '../adapters/lock.js';
+import { type Lock, takeLock } from '../adapters/lock.js';
 import { claimCluster, launchLock } from '../api/host/claim.js';
 import { fetchStatus } from '../api/admin/client.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
-import { loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { refuseStandbyStart } from '../api/directory/standby.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { explainingLine, startRecord } from '../api/host/last-words.js';
@@ -27,6 +24,7 @@ import {
   hasGuest,
   refuseSecondStart,
   runHostScript,
+  type Say,
   stopCluster,
   stopDaemons,
   stopKeepingGuests,
@@ -34,7 +32,6 @@ import {
   tapWatchArguments,
   usesNamespaces,
 } from '../api/host/lifecycle.js';
-import type { Say } from '../api/host/lifecycle.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';

@@ -3,15 +3,13 @@ import { constants, writeSync } from 'node:fs';
 
 import type { NodeConfig } from '../api/config/config.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import { hasGuest, noGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
-import type { Say } from '../api/host/lifecycle.js';
+import { hasGuest, noGuest, refuseSecondStart, type Say, stopKeepingGuests } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, formatError } from '../lib/errors.js';
 import { openFile } from '../lib/open-file.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { LocalHost, tidyHost } from './local-host.js';
-import { stopReason } from './unit.js';
-import type { StopReason } from './unit.js';
+import { stopReason, type StopReason } from './unit.js';
 
 /** A guest that has outlived its daemon keeps its taps and its memory, unless the host shuts down. */
 export async function tidyUnit(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {

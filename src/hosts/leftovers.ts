@@ -2,8 +2,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { disksFolder, openLastGood } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, disksFolder, openLastGood } from '../api/directory/cluster.js';
 import { says } from '../lib/processes.js';
 import { hostedClusters } from './unit.js';
 

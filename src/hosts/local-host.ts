@@ -12,34 +12,36 @@ import { readNote, requireStorage } from '../adapters/disks/disk-files.js';
 import { DiskPulse } from '../adapters/disks/disk-pulse.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';
-import { hostFacts } from '../adapters/host-facts.js';
+import { hostFacts, type HostFacts } from '../adapters/host-facts.js';
 import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
-import type { HostFacts } from '../adapters/host-facts.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
 import { refuseElsewhere } from '../api/host/claim.js';
-import { callDaemon, fetchStatus } from '../api/admin/client.js';
-import type { CallOptions } from '../api/admin/client.js';
-import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
-import { parseConfig } from '../api/config/config.js';
-import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
+import { callDaemon, type CallOptions, fetchStatus } from '../api/admin/client.js';
+import {
+  type ClusterPlace,
+  diskPlaces,
+  loadConfig,
+  nodeNamed,
+  nodePaths,
+  writeConfig,
+} from '../api/directory/cluster.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../api/config/config.js';
 import { endOfDaemon } from '../api/host/last-words.js';
 import {
+  type EndReason,
   findDaemon,
   hasGuest,
   refuseSecondStart,
   removeShared,
+  type Say,
   stopDaemons,
-  stopOrder,
   stopKeepingGuests,
+  stopOrder,
 } from '../api/host/lifecycle.js';
-import type { EndReason, Say } from '../api/host/lifecycle.js';
-import { requestConsole } from '../api/admin/console.js';
-import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
+import { type ConsoleConnection, type ConsoleRequest, requestConsole } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
 import type { DiskPlacement } from '../api/directory/disk-placement.js';
-import { secretState, takeSecretStep } from '../api/directory/secret.js';
-import type { SecretState, SecretStep } from '../api/directory/secret.js';
+import { secretState, type SecretState, type SecretStep, takeSecretStep } from '../api/directory/secret.js';
 import { storedOrder } from '../api/directory/next-shape.js';
 import { refuseStandbyStart, standbyRecord } from '../api/directory/standby.js';
 import { storedRecord } from '../api/directory/stored-record.js';
@@ -58,10 +60,8 @@ import { DiskMove } from './disk-move.js';
 import type { Build, DaemonFate, ExaminedHost, Host, MoveTrial, NotedDisks, StoredTargets } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
-import { runPortProbeStep } from './port-probe.js';
-import type { PortProbeStep } from './port-probe.js';
-import { runRdmaProbeStep } from './rdma-probe.js';
-import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
+import { type PortProbeStep, runPortProbeStep } from './port-probe.js';
+import { type RdmaEndpoint, type RdmaProbeStep, runRdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
 import { ordered, type StopCondition } from './stop-condition.js';
 import { isFresh, requireStoppable } from './stop-guard.js';

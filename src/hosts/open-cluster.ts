@@ -3,6 +3,7 @@ import { join } from 'node:path';
 
 import type { CallOptions } from '../api/admin/client.js';
 import {
+  type ClusterPlace,
   keepLastGood,
   lastGoodConfig,
   nodeNamed,
@@ -10,7 +11,6 @@ import {
   openPlace,
 } from '../api/directory/cluster.js';
 import { newlyIgnored } from '../api/config/ignored-settings.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import type { ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';

@@ -4,8 +4,7 @@
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 
-import { diskPlaces, nodePaths, permitPath } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, diskPlaces, nodePaths, permitPath } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { bootId } from '../lib/boot-id.js';
 import { FalconError } from '../lib/errors.js';

@@ -1,6 +1,5 @@
 /** A host's part in the test whether members reach each other's ports. Their daemons need not run. */
-import { connect, createServer } from 'node:net';
-import type { Server } from 'node:net';
+import { connect, createServer, type Server } from 'node:net';
 
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, messageOf } from '../lib/errors.js';

@@ -2,8 +2,12 @@
  * One host's part of the RDMA test of `falcon doctor`. The probe has the node's settings, and queue pairs and memory of its own,
  * so it works beside a running replica. It lives until it is closed or the session ends.
  */
-import { loadNative, withNativeErrors } from '../adapters/addon/native.js';
-import type { NativeLink, NativeRdmaProbe } from '../adapters/addon/native.js';
+import {
+  loadNative,
+  type NativeLink,
+  type NativeRdmaProbe,
+  withNativeErrors,
+} from '../adapters/addon/native.js';
 import { testWrites } from '../adapters/addon/rdma-writes.js';
 import { verbsOptions } from '../adapters/addon/verbs-options.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';

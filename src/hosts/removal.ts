@@ -8,12 +8,12 @@ import { basename, dirname, join } from 'node:path';
 import { snapshotsIn } from '../api/archive/snapshot-paths.js';
 import {
   bootDirectory,
+  type ClusterPlace,
   diskPlaces,
   disksFolder,
   mediaDirectory,
   nodePaths,
 } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { renameAside } from '../lib/rename-aside.js';
 import { hostedClusters } from './unit.js';

@@ -14,8 +14,7 @@ import {
   nodePaths,
   openLastGood,
 } from '../api/directory/cluster.js';
-import { parseConfig } from '../api/config/config.js';
-import type { ClusterConfig } from '../api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../api/config/config.js';
 import { isRecord } from '../api/schema.js';
 import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';

@@ -5,8 +5,7 @@ import { resolve } from 'node:path';
 
 import { freeBytes } from '../adapters/host-facts.js';
 import type { NodeConfig } from '../api/config/config.js';
-import { disksFolder, loadConfig, nodePaths } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, disksFolder, loadConfig, nodePaths } from '../api/directory/cluster.js';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { orNull } from '../lib/optional-file.js';

@@ -5,12 +5,17 @@ import { bounds } from '../lib/bounds.js';
 import { imageFormats } from '../lib/file-kinds.js';
 import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
-import { identify, plainImage, realPath } from './inputs.js';
-import type { PlainImage } from './inputs.js';
-import { espScanBytes, layoutBytes, loaderArchitectures, readLayout } from './partitions.js';
-import type { DiskLayout } from './partitions.js';
-import { checkLength, checkMetadata, imageInfo, namedFiles, readExtent } from './qemu-image.js';
-import type { ImageFile, ImageInfo } from './qemu-image.js';
+import { identify, plainImage, type PlainImage, realPath } from './inputs.js';
+import { type DiskLayout, espScanBytes, layoutBytes, loaderArchitectures, readLayout } from './partitions.js';
+import {
+  checkLength,
+  checkMetadata,
+  type ImageFile,
+  imageInfo,
+  type ImageInfo,
+  namedFiles,
+  readExtent,
+} from './qemu-image.js';
 import { refuse } from './refusal.js';
 import type { DiskFile } from './source-vm.js';
 

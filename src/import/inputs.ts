@@ -4,17 +4,14 @@ import { basename, resolve } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { identifyFile } from '../lib/file-kinds.js';
-import type { FileKind, ImageFormat } from '../lib/file-kinds.js';
+import { type FileKind, identifyFile, type ImageFormat } from '../lib/file-kinds.js';
 import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
 import { dropFile, readOvf } from './ovf.js';
 import { imageInfo, namedFiles } from './qemu-image.js';
 import { refuse } from './refusal.js';
-import { vmOfImages } from './source-vm.js';
-import type { DiskFile, SourceVm } from './source-vm.js';
-import { decompress, extract } from './unpack.js';
-import type { NamedFile } from './unpack.js';
+import { type DiskFile, type SourceVm, vmOfImages } from './source-vm.js';
+import { decompress, extract, type NamedFile } from './unpack.js';
 
 export type PlainImage = DiskFile & { readonly format: ImageFormat };
 

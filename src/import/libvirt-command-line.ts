@@ -1,6 +1,13 @@
 /** Reads what the guest sees from the command line that libvirt makes for a domain, and lists what Falcon cannot continue. */
-import { deviceObjections, sectionObjections, smbiosObjections, typedSetting } from '../lib/domain.js';
-import type { DomainMachine, Section, Settings } from '../lib/domain.js';
+import {
+  deviceObjections,
+  type DomainMachine,
+  type Section,
+  sectionObjections,
+  type Settings,
+  smbiosObjections,
+  typedSetting,
+} from '../lib/domain.js';
 
 /** Without what Falcon does not support. */
 export interface CommandLine extends Pick<DomainMachine, 'machineType' | 'devices' | Section> {

@@ -4,8 +4,7 @@ import { cpuModelPattern, featureObjection, isPassthrough, whyForbidden } from '
 import { mebibyte } from '../lib/disks.js';
 import type { Differences } from './differences.js';
 import { refuse } from './refusal.js';
-import { wholeNumber } from './xml.js';
-import type { XmlElement } from './xml.js';
+import { wholeNumber, type XmlElement } from './xml.js';
 
 /** libvirt knows these CPU features, and QEMU has no switch for them. */
 const libvirtOnly = ['cmt', 'mbm_total', 'mbm_local', 'osxsave', 'ospke', 'pconfig'];

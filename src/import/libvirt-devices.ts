@@ -4,8 +4,7 @@ import type { Differences } from './differences.js';
 import { noteFilters } from './libvirt-losses.js';
 import { refuse } from './refusal.js';
 import type { SourceNic, SourceVm } from './source-vm.js';
-import { wholeNumber } from './xml.js';
-import type { XmlElement } from './xml.js';
+import { wholeNumber, type XmlElement } from './xml.js';
 
 const agentChannel = 'org.qemu.guest_agent.0';
 

@@ -8,8 +8,7 @@ import { quoted } from '../lib/shell.js';
 import type { Differences } from './differences.js';
 import { refuse } from './refusal.js';
 import type { DiskFile, SourceCdrom, SourceDisk, SourceVm } from './source-vm.js';
-import { wholeNumber } from './xml.js';
-import type { XmlElement } from './xml.js';
+import { wholeNumber, type XmlElement } from './xml.js';
 
 /** Files that the operator names in place of the domain's, by target such as `vda`. */
 export type DiskOverrides = ReadonlyMap<string, string>;

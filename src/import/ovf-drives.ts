@@ -5,15 +5,12 @@ import { join } from 'node:path';
 import { bounds } from '../lib/bounds.js';
 import type { ImportContext } from './context.js';
 import type { Differences } from './differences.js';
-import { isTrue } from './ovf-items.js';
-import type { OvfItem } from './ovf-items.js';
+import { isTrue, type OvfItem } from './ovf-items.js';
 import type { OvfPackage } from './ovf-package.js';
 import { refuse } from './refusal.js';
 import type { DiskFile, SourceCdrom, SourceDisk, SourceVm } from './source-vm.js';
-import { decompress } from './unpack.js';
-import type { NamedFile } from './unpack.js';
-import { wholeNumber } from './xml.js';
-import type { XmlElement } from './xml.js';
+import { decompress, type NamedFile } from './unpack.js';
+import { wholeNumber, type XmlElement } from './xml.js';
 
 interface ReferencedFile extends DiskFile {
   readonly id: string;

@@ -1,8 +1,7 @@
 /** The NICs of an OVF descriptor. */
 import { normalizeMac } from '../lib/typed-values.js';
 import type { Differences } from './differences.js';
-import { isTrue } from './ovf-items.js';
-import type { OvfItem } from './ovf-items.js';
+import { isTrue, type OvfItem } from './ovf-items.js';
 import type { SourceNic } from './source-vm.js';
 import type { XmlElement } from './xml.js';
 

@@ -8,16 +8,13 @@ import { mebibyte } from '../lib/disks.js';
 import type { ImportContext } from './context.js';
 import type { Differences } from './differences.js';
 import { lossName, OvfStorage, readDrives, unitBytes } from './ovf-drives.js';
-import { isTrue, readItems } from './ovf-items.js';
-import type { ItemKind, OvfItem } from './ovf-items.js';
+import { isTrue, type ItemKind, type OvfItem, readItems } from './ovf-items.js';
 import { readNics } from './ovf-nics.js';
 import { OvfPackage } from './ovf-package.js';
 import { refuse } from './refusal.js';
-import { vmOfImages } from './source-vm.js';
-import type { DiskFile, SourceVm } from './source-vm.js';
+import { type DiskFile, type SourceVm, vmOfImages } from './source-vm.js';
 import type { NamedFile } from './unpack.js';
-import { readXml, wholeNumber } from './xml.js';
-import type { XmlElement } from './xml.js';
+import { readXml, wholeNumber, type XmlElement } from './xml.js';
 
 export interface OvfVm {
   readonly vm: SourceVm;

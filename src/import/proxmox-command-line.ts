@@ -1,7 +1,13 @@
 /** Reads the output of `qm showcmd`. It is put into libvirt's spelling, and the reader of `falcon protect` reports all that it does not know. */
 import type { Settings } from '../lib/domain.js';
-import { deviceOf, optionsOfLine, parseOption, readOptions } from './libvirt-command-line.js';
-import type { CommandLine, Entry } from './libvirt-command-line.js';
+import {
+  type CommandLine,
+  deviceOf,
+  type Entry,
+  optionsOfLine,
+  parseOption,
+  readOptions,
+} from './libvirt-command-line.js';
 import { refuse } from './refusal.js';
 
 /** They concern the host, or the configuration has the same. */

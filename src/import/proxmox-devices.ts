@@ -1,12 +1,10 @@
 /** The devices of a Proxmox VE VM, at the fixed PCI addresses that its qemu-server gives them. */
 import { unescape } from 'node:querystring';
 
-import { queuesOf } from '../lib/domain.js';
-import type { Settings } from '../lib/domain.js';
+import { queuesOf, type Settings } from '../lib/domain.js';
 import { isNewer } from '../lib/machine-types.js';
 import type { Differences } from './differences.js';
-import { isOn } from './proxmox-config.js';
-import type { Properties, ProxmoxConfig } from './proxmox-config.js';
+import { isOn, type Properties, type ProxmoxConfig } from './proxmox-config.js';
 import { refuse } from './refusal.js';
 import { wholeNumber } from './xml.js';
 

@@ -4,8 +4,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 
 import { errnoOf } from '../lib/errors.js';
 import type { Differences } from './differences.js';
-import { isOn } from './proxmox-config.js';
-import type { Properties, ProxmoxConfig } from './proxmox-config.js';
+import { isOn, type Properties, type ProxmoxConfig } from './proxmox-config.js';
 
 export interface Filtering {
   /** The state of the VM's rules. They apply to its NICs with `firewall=1`, which is Proxmox VE's default. */

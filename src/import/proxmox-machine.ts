@@ -2,13 +2,18 @@
  * What Proxmox VE derives for a VM beside the lines of its configuration: the machine's version, CPU flags, chipset
  * options and the devices' settings. `qm showcmd` has all that. Without it, the defaults of version 9 are assumed and listed.
  */
-import { isDisplay, isNic, queuesOf, withoutCpuFeatures } from '../lib/domain.js';
-import type { DomainMachine, Settings } from '../lib/domain.js';
+import {
+  type DomainMachine,
+  isDisplay,
+  isNic,
+  queuesOf,
+  type Settings,
+  withoutCpuFeatures,
+} from '../lib/domain.js';
 import { isNewer, ownMachineType, qemuSeries } from '../lib/machine-types.js';
 import type { Differences } from './differences.js';
 import type { CommandLine } from './libvirt-command-line.js';
-import { isOn } from './proxmox-config.js';
-import type { ProxmoxConfig } from './proxmox-config.js';
+import { isOn, type ProxmoxConfig } from './proxmox-config.js';
 
 export type Derived = Pick<DomainMachine, 'machineType' | 'machine' | 'cpu' | 'rtc' | 'globals'>;
 

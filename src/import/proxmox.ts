@@ -1,18 +1,14 @@
 /** Reads a Proxmox VE VM with that product's own defaults. Whatever is not taken or knowingly ignored is listed as dropped. */
 import { bounds } from '../lib/bounds.js';
-import { parseVlans, portText, vlanMax } from '../lib/bridge-port.js';
-import type { Bridge, BridgePort } from '../lib/bridge-port.js';
-import { isNic, qxlBytesOf } from '../lib/domain.js';
-import type { DomainMachine, Settings } from '../lib/domain.js';
+import { type Bridge, type BridgePort, parseVlans, portText, vlanMax } from '../lib/bridge-port.js';
+import { type DomainMachine, isNic, qxlBytesOf, type Settings } from '../lib/domain.js';
 import { tpmDisk } from '../lib/tpm-state.js';
 import { normalizeMac } from '../lib/typed-values.js';
 import type { Differences } from './differences.js';
 import type { CommandLine } from './libvirt-command-line.js';
-import { isOn } from './proxmox-config.js';
-import type { Properties, ProxmoxConfig } from './proxmox-config.js';
+import { isOn, type Properties, type ProxmoxConfig } from './proxmox-config.js';
 import { ProxmoxDevices, q35Board } from './proxmox-devices.js';
-import { noteFiltering, unknownFiltering } from './proxmox-firewall.js';
-import type { Filtering } from './proxmox-firewall.js';
+import { type Filtering, noteFiltering, unknownFiltering } from './proxmox-firewall.js';
 import {
   assumeDerived,
   derivedFrom,
@@ -21,8 +17,7 @@ import {
   windowsVersionOf,
 } from './proxmox-machine.js';
 import { refuse } from './refusal.js';
-import { vmOfImages } from './source-vm.js';
-import type { DiskFile, SourceDisk, SourceVm } from './source-vm.js';
+import { type DiskFile, type SourceDisk, type SourceVm, vmOfImages } from './source-vm.js';
 import { wholeNumber } from './xml.js';
 
 export interface ProxmoxVm {

@@ -13,8 +13,7 @@ import type { Reading } from '../lib/step-status.js';
 import type { Extent } from './partitions.js';
 import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
-import { runTool, streamTool } from './tools.js';
-import type { ToolResult } from './tools.js';
+import { runTool, streamTool, type ToolResult } from './tools.js';
 import type { NamedFile } from './unpack.js';
 
 export interface ImageFile extends NamedFile {

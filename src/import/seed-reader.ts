@@ -4,8 +4,7 @@ import { readFileSync } from 'node:fs';
 import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
-import { seedVolumeId } from './cloud-init-seed.js';
-import type { CloudInit } from './cloud-init-seed.js';
+import { type CloudInit, seedVolumeId } from './cloud-init-seed.js';
 import type { ImportContext } from './context.js';
 import { refuse } from './refusal.js';
 import { streamTool } from './tools.js';

@@ -12,8 +12,7 @@ import type { ArchiveFormat, Compression } from '../lib/file-kinds.js';
 import { formatBytes } from '../lib/units.js';
 import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
-import { runTool, streamTool } from './tools.js';
-import type { ToolCall } from './tools.js';
+import { runTool, streamTool, type ToolCall } from './tools.js';
 
 /** A file, and what messages call it. `path` is absolute. */
 export interface NamedFile {

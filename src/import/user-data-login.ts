@@ -3,8 +3,7 @@
  * from happening. The rules are those of its modules `users_groups` and `ssh`.
  */
 import { publicKeyOf } from './cloud-init-input.js';
-import { isMapping, mergedSettings } from './user-data-merge.js';
-import type { Settings, UserDataPart } from './user-data-merge.js';
+import { isMapping, mergedSettings, type Settings, type UserDataPart } from './user-data-merge.js';
 
 export const loginSettings = [
   ...['users', 'user', 'groups', 'ssh_authorized_keys', 'allow_public_ssh_keys', 'disable_root'],

@@ -12,8 +12,7 @@ import { decodeText } from './document.js';
 import { refuse } from './refusal.js';
 import { runTool } from './tools.js';
 import { loginSettings, whyNoLogin } from './user-data-login.js';
-import { canMerge, mergeSettings } from './user-data-merge.js';
-import type { UserDataPart } from './user-data-merge.js';
+import { canMerge, mergeSettings, type UserDataPart } from './user-data-merge.js';
 
 export interface UserData {
   readonly path: string;

@@ -3,8 +3,7 @@ import { createHash } from 'node:crypto';
 
 import { bounds } from './bounds.js';
 import { FalconError } from './errors.js';
-import { findOwn, hasEnded, signalProcess } from './process-identity.js';
-import type { ProcessId, Wanted } from './process-identity.js';
+import { findOwn, hasEnded, type ProcessId, signalProcess, type Wanted } from './process-identity.js';
 import { waitUntil } from './time.js';
 
 /** What distinguishes them from all other processes. */

@@ -6,8 +6,7 @@
  * these are looked at, too. So its files may be opened by their paths.
  */
 import { randomUUID } from 'node:crypto';
-import { closeSync, fstatSync, lstatSync, mkdirSync, openSync, rmSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { closeSync, fstatSync, lstatSync, mkdirSync, openSync, rmSync, type Stats } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf, FalconError, messageOf } from './errors.js';

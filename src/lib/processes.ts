@@ -1,8 +1,7 @@
 /** Other processes: what /proc shows of a pid, and what programs print. process-identity.ts recognises Falcon's own. */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
-import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream';
-import type { Readable } from 'node:stream';
+import { getDefaultHighWaterMark, type Readable, setDefaultHighWaterMark } from 'node:stream';
 
 import { bounds } from './bounds.js';
 import { errnoOf } from './errors.js';

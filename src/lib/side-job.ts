@@ -9,8 +9,7 @@ import type { Readable } from 'node:stream';
 
 import { InvariantError } from './assert.js';
 import { bounds } from './bounds.js';
-import { Budget } from './budget.js';
-import type { Rate } from './budget.js';
+import { Budget, type Rate } from './budget.js';
 import { messageOf } from './errors.js';
 import { monotonicMs, sleep } from './time.js';
 

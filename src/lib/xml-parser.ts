@@ -1,6 +1,5 @@
 /** Parses foreign XML, and stops at the first element beyond a limit. xmldom's time grows with the square of the depth. */
-import { DOMParser, ParseError } from '@xmldom/xmldom';
-import type { DOMParserOptions, Document } from '@xmldom/xmldom';
+import { type Document, DOMParser, type DOMParserOptions, ParseError } from '@xmldom/xmldom';
 
 import { bounds } from './bounds.js';
 

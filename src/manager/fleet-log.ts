@@ -6,9 +6,14 @@
 import { pack, unpack } from 'msgpackr';
 
 import { Fleet } from '../fleet/fleet.js';
-import { commandTypes } from '../fleet/types.js';
+import {
+  commandTypes,
+  type FleetCommand,
+  type FleetEntry,
+  type FleetNote,
+  type Token,
+} from '../fleet/types.js';
 import type { FleetData } from '../fleet/state.js';
-import type { FleetCommand, FleetEntry, FleetNote, Token } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 

@@ -12,8 +12,14 @@ import { sshPort } from '../hosts/ssh.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { speaksForAll, stateOf } from './member-state.js';
-import { NotStartedError, UncertainError } from './providers.js';
-import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
+import {
+  type HostProvider,
+  type Hosts,
+  NotStartedError,
+  type SeenMember,
+  UncertainError,
+  type VmProvider,
+} from './providers.js';
 
 /**
  * A session is reopened after this many timeouts, since the host may have rebooted. One that has not answered

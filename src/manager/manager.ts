@@ -27,15 +27,18 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { limited, waitUntil } from '../lib/time.js';
 import type { View } from '../wire/viewstamp.js';
-import { FleetLog, packEntry, packSnapshot } from './fleet-log.js';
-import type { LogEntry } from './fleet-log.js';
+import { FleetLog, type LogEntry, packEntry, packSnapshot } from './fleet-log.js';
 import { Lane } from './lane.js';
-import { PowerActions } from './power-actions.js';
-import type { PowerAction } from './power-actions.js';
-import { tokenText } from './power.js';
-import type { ControlOf } from './power.js';
-import { NotStartedError, UncertainError } from './providers.js';
-import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
+import { type PowerAction, PowerActions } from './power-actions.js';
+import { type ControlOf, tokenText } from './power.js';
+import {
+  type HostProvider,
+  type Hosts,
+  NotStartedError,
+  type SeenMember,
+  UncertainError,
+  type VmProvider,
+} from './providers.js';
 
 export interface ManagerPorts {
   now(): Milliseconds;

@@ -6,8 +6,7 @@
  */
 import type { Activity, Finding, Token } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
-import { isOver, switchPower } from './power.js';
-import type { PowerOrder } from './power.js';
+import { isOver, type PowerOrder, switchPower } from './power.js';
 import type { PowerControl } from './providers.js';
 
 export interface PowerAction {

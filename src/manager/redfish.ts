@@ -7,8 +7,7 @@ import type { Power } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { pause, retrying, TransientError, UnconfirmedError } from './bmc-retry.js';
 import type { PowerControl } from './providers.js';
-import { BadRequestError, RedfishClient } from './redfish-client.js';
-import type { Resource } from './redfish-client.js';
+import { BadRequestError, RedfishClient, type Resource } from './redfish-client.js';
 
 /** In order of preference. The graceful types need an operating system that responds. */
 const restartTypes = ['ForceRestart', 'PowerCycle'];

@@ -5,8 +5,7 @@ import { isServing } from '../api/admin/status.js';
 import { hasWarning, scheduleStates } from '../guest/schedule.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { LatencyHistogram } from '../lib/latencies.js';
-import { pathStates } from '../paths/pairs.js';
-import type { PathStatus } from '../paths/pairs.js';
+import { pathStates, type PathStatus } from '../paths/pairs.js';
 import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
 
 export type Series = readonly [labels: Readonly<Record<string, string>>, value: number];

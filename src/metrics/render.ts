@@ -2,8 +2,7 @@
 import { AggregatorRegistry, Registry } from 'prom-client';
 
 import type { LatencyHistogram } from '../lib/latencies.js';
-import { catalog } from './catalog.js';
-import type { Metric, Series } from './catalog.js';
+import { catalog, type Metric, type Series } from './catalog.js';
 import type { MetricsSample } from './sample.js';
 
 export const contentType = Registry.PROMETHEUS_CONTENT_TYPE;

@@ -1,7 +1,6 @@
 /** The metrics of a standby. It has no daemons, so the command that updates it serves them. */
 import { once } from 'node:events';
-import { createServer } from 'node:http';
-import type { Server } from 'node:http';
+import { createServer, type Server } from 'node:http';
 
 import { Gauge, Registry } from 'prom-client';
 

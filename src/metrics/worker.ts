@@ -1,6 +1,5 @@
 /** The metrics thread: an HTTP server that asks the daemon's event loop for a sample when its last one is too old. */
-import { createServer } from 'node:http';
-import type { ServerResponse } from 'node:http';
+import { createServer, type ServerResponse } from 'node:http';
 import { parentPort, workerData } from 'node:worker_threads';
 
 import { assert } from '../lib/assert.js';

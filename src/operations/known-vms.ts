@@ -9,8 +9,7 @@ import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, symlinkSync 
 import { homedir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 
-import { openPlace } from '../api/directory/cluster.js';
-import type { ClusterPlace } from '../api/directory/cluster.js';
+import { type ClusterPlace, openPlace } from '../api/directory/cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
 import { namesIn } from '../lib/optional-file.js';

@@ -3,13 +3,11 @@
  * do other operators.
  */
 import { writeConfig } from '../api/directory/cluster.js';
-import { parseConfig } from '../api/config/config.js';
-import type { ClusterConfig } from '../api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../api/config/config.js';
 import { membershipOf, withMembership } from '../api/config/membership.js';
 import { adoptFromPeer } from '../api/config/peer-config.js';
 import type { StatusRow } from '../api/admin/status.js';
-import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
+import { hasMachines, openCluster, type OpenCluster, withHosts } from '../hosts/open-cluster.js';
 import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 import { followShape } from './hardware/shape-sync.js';

@@ -6,8 +6,7 @@ import { asFalconError } from '../lib/errors.js';
 import { findingOf, type Finding } from '../lib/finding.js';
 import { listed } from '../lib/names.js';
 import { falconCommand } from '../lib/shell.js';
-import { addressesOf, pathsBetween } from '../paths/pairs.js';
-import type { Path } from '../paths/pairs.js';
+import { addressesOf, type Path, pathsBetween } from '../paths/pairs.js';
 
 type Place = Pick<NodeConfig, 'name' | 'address' | 'fallbacks' | 'port'>;
 type HostOf = (node: string) => Pick<Host, 'probePort'>;

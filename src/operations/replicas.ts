@@ -1,14 +1,11 @@
 /** Asking all replicas of a cluster at once. */
 import { refuseElsewhere } from '../api/host/claim.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import { isHeard, isServing } from '../api/admin/status.js';
-import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
+import { isHeard, isServing, type ReplicaStatus, type StatusRow } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
-import { hasMachines, statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster, statusOf } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
+import { asFalconError, type ErrorCode, FalconError, remoteError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 import { nameOfVm } from './known-vms.js';
 

@@ -1,7 +1,6 @@
 /** Which builds of Falcon get on with each other. */
 import type { ClusterPlace } from '../api/directory/cluster.js';
-import { isHeard } from '../api/admin/status.js';
-import type { ReplicaStatus } from '../api/admin/status.js';
+import { isHeard, type ReplicaStatus } from '../api/admin/status.js';
 import { boundsOf } from '../api/config/timeouts.js';
 import type { Build } from '../hosts/host.js';
 import { FalconError } from '../lib/errors.js';

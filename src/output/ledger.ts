@@ -9,10 +9,19 @@
  * primary also gets the verdicts that the old one missed.
  */
 import { bounds } from '../lib/bounds.js';
-import { decodeCheck, hex, verdictNames } from '../wire/output-check.js';
-import type { OutputCheck, VerdictRecord } from '../wire/output-check.js';
-import { maxDivergedPerReport, noVerdict } from '../wire/output-mail.js';
-import type { DivergedItem, VerdictReport } from '../wire/output-mail.js';
+import {
+  decodeCheck,
+  hex,
+  type OutputCheck,
+  verdictNames,
+  type VerdictRecord,
+} from '../wire/output-check.js';
+import {
+  type DivergedItem,
+  maxDivergedPerReport,
+  noVerdict,
+  type VerdictReport,
+} from '../wire/output-mail.js';
 import { firstDifference } from './difference.js';
 import { judge } from './judge.js';
 import type { Divergence, LedgerEffect, LedgerEvent, LedgerOptions, Member, MemberCounts } from './types.js';

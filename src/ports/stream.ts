@@ -1,9 +1,8 @@
 /** The data plane's checkpoint stream (native/plane/stream/stream.h). Sessions make backups join it, and a new primary continues it. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
-import type { Branch } from '../wire/disk-history.js';
+import type { Branch, ExtentRun } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { ExtentRun } from '../wire/disk-history.js';
 
 export interface StreamCommands {
   /** Primary: the peer gets no more epochs. */

@@ -6,8 +6,7 @@
  *   source: opening -> offering -> copying
  *   target: opening -> filling -> applying
  */
-import { noGrant } from '../wire/session-mail.js';
-import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
+import { type MessageOf, noGrant, type SessionMessage } from '../wire/session-mail.js';
 import { SourceSession, TargetSession } from './session.js';
 import type { Answer, LastSyncStep } from './types.js';
 

@@ -7,8 +7,7 @@
  *     -> confirming (the final round is sent from it, and the target loads it)
  */
 import { isSlow } from '../backups/lag.js';
-import { isBrief, isUrgent, reasonOf } from '../backups/session-queue.js';
-import type { SessionQueue } from '../backups/session-queue.js';
+import { isBrief, isUrgent, reasonOf, type SessionQueue } from '../backups/session-queue.js';
 import type { Cause, TransferReason } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
@@ -17,10 +16,8 @@ import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
 import { nextInitialSpareRound, nextRound, nextSpareRound } from './convergence.js';
-import { sum } from './resync-slices.js';
-import type { ResyncSlices } from './resync-slices.js';
-import { whyNoLongerSource, SourceSession } from './session.js';
-import type { SourceHost } from './session.js';
+import { type ResyncSlices, sum } from './resync-slices.js';
+import { type SourceHost, SourceSession, whyNoLongerSource } from './session.js';
 import type { Answer, RoundProgress, ResyncSourceStep, TransferRecord } from './types.js';
 
 type Phase = 'copying' | 'settling' | 'syncing' | 'confirming';

@@ -15,10 +15,8 @@
  * unsafe to use. There the next session continues in a duplicate of it.
  */
 import type { NodeId } from '../consensus/types.js';
-import { noGrant } from '../wire/session-mail.js';
-import type { MessageOf } from '../wire/session-mail.js';
-import { TargetSession } from './session.js';
-import type { SessionHost } from './session.js';
+import { type MessageOf, noGrant } from '../wire/session-mail.js';
+import { type SessionHost, TargetSession } from './session.js';
 import type { Answer, ResyncTargetStep, TargetFacts, TargetSetting } from './types.js';
 
 type Phase = 'preparing' | 'filling' | 'interrupted' | 'applying' | 'loading';

@@ -3,16 +3,23 @@
  * routes events to them.
  */
 import { isSlow } from '../backups/lag.js';
-import { freeLanes, isBlocked, isBrief, isUrgent, reasonOf, SessionQueue } from '../backups/session-queue.js';
-import type { FirstLaneRequest, Slot } from '../backups/session-queue.js';
+import {
+  type FirstLaneRequest,
+  freeLanes,
+  isBlocked,
+  isBrief,
+  isUrgent,
+  reasonOf,
+  SessionQueue,
+  type Slot,
+} from '../backups/session-queue.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { ExtentRun } from '../wire/disk-history.js';
 import { firstVerification, sessionId, sessionsPerView } from '../wire/transfer-messages.js';
 import { LastSyncSource } from './last-sync.js';
 import { ResyncSlices } from './resync-slices.js';
-import { ResyncSource } from './resync-source.js';
-import type { ResyncHost, SourceStatus } from './resync-source.js';
+import { type ResyncHost, ResyncSource, type SourceStatus } from './resync-source.js';
 import type { Session } from './session.js';
 import type {
   SessionEffect,

@@ -9,11 +9,9 @@
  * dirtied meanwhile again (`taking`). Both sides pause after the same entry, and neither waits for the other
  * before it resumes.
  */
-import { noGrant } from '../wire/session-mail.js';
-import type { MessageOf } from '../wire/session-mail.js';
+import { type MessageOf, noGrant } from '../wire/session-mail.js';
 import type { View } from '../wire/viewstamp.js';
-import { whyNoLongerSource, SourceSession, TargetSession } from './session.js';
-import type { Session } from './session.js';
+import { type Session, SourceSession, TargetSession, whyNoLongerSource } from './session.js';
 import type { Answer, TargetFacts, VerifyFindings, VerifyStep } from './types.js';
 
 /**

@@ -2,18 +2,15 @@
  * A VM's display, for noVNC. A browser asks for a WebSocket, on which it cannot set a header, so the token comes as a
  * subprotocol. Cockpit carries plain streams, so there the page asks for an upgrade to VNC itself.
  */
-import { STATUS_CODES } from 'node:http';
-import type { IncomingMessage } from 'node:http';
-import { pipeline } from 'node:stream';
-import type { Duplex } from 'node:stream';
+import { type IncomingMessage, STATUS_CODES } from 'node:http';
+import { type Duplex, pipeline } from 'node:stream';
 
 import { createWebSocketStream, WebSocketServer } from 'ws';
 
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { requireOwnOrigin, requireToken } from './guards.js';
-import { apiPrefix, vmOf } from './route.js';
-import type { Backend, VmBackend } from './route.js';
+import { apiPrefix, type Backend, type VmBackend, vmOf } from './route.js';
 
 const protocol = 'rfb';
 const displayPath = new RegExp(`^${apiPrefix}/vms/([\\w-]+)/display$`);

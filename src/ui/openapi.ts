@@ -1,8 +1,7 @@
 /** The OpenAPI 3.1 description, generated from the routes and their zod schemas. */
 import { z } from 'zod';
 
-import { apiPrefix } from './route.js';
-import type { Route } from './route.js';
+import { apiPrefix, type Route } from './route.js';
 import { errorBody } from './schemas.js';
 
 type JsonSchema = z.core.JSONSchema.BaseSchema;

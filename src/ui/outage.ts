@@ -1,8 +1,7 @@
 /** What has become of a VM that does not serve: whether its memory is kept, and whether it will continue by itself. */
 import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import { majorityOf } from '../guest/protection.js';
-import { isRunning } from '../guest/verdict.js';
-import type { Verdict } from '../guest/verdict.js';
+import { isRunning, type Verdict } from '../guest/verdict.js';
 import { answered } from '../operations/replicas.js';
 import type { OutageView } from './schemas.js';
 

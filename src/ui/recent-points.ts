@@ -5,8 +5,7 @@ import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { falconProgram, printedError } from './run-falcon.js';
-import { backupPoint } from './schemas.js';
-import type { PointsView, PointView } from './schemas.js';
+import { backupPoint, type PointsView, type PointView } from './schemas.js';
 
 export interface PointListing {
   /** The oldest first. */

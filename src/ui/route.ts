@@ -3,8 +3,7 @@ import type { Duplex } from 'node:stream';
 
 import type { z } from 'zod';
 
-import { parse } from '../api/schema.js';
-import type { Parsed } from '../api/schema.js';
+import { parse, type Parsed } from '../api/schema.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import type {
   ActionInputs,

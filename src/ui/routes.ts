@@ -5,8 +5,7 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
 import { listIsoImages } from './iso-images.js';
-import { route } from './route.js';
-import type { Route } from './route.js';
+import { route, type Route } from './route.js';
 import * as schemas from './schemas.js';
 
 const nothing = z.strictObject({});

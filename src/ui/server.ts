@@ -1,20 +1,16 @@
 /** The HTTP server of `falcon ui`: it guards each request, then serves a file of the page or runs a route of the API. */
 import { once } from 'node:events';
-import { createServer } from 'node:http';
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError, messageOf } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
-import { loadAssets } from './assets.js';
-import type { Asset } from './assets.js';
+import { asFalconError, type ErrorCode, exitCodes, FalconError, messageOf } from '../lib/errors.js';
+import { type Asset, loadAssets } from './assets.js';
 import { DisplayServer } from './display.js';
 import { newToken, requireOwnOrigin, requireToken, securityHeaders } from './guards.js';
 import { describeApi } from './openapi.js';
-import { apiPrefix, matchRoute } from './route.js';
-import type { Backend } from './route.js';
+import { apiPrefix, type Backend, matchRoute } from './route.js';
 import { routes } from './routes.js';
 
 export interface UiServer {

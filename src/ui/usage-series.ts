@@ -1,7 +1,6 @@
 /** The guest's use of CPU, disks and network over time, from the primary's counters. */
 import { bounds } from '../lib/bounds.js';
-import { usageTotals } from '../lib/guest-usage.js';
-import type { GuestUsage, UsageTotals } from '../lib/guest-usage.js';
+import { type GuestUsage, usageTotals, type UsageTotals } from '../lib/guest-usage.js';
 import type { UsagePoint } from './schemas.js';
 
 export class UsageSeries {

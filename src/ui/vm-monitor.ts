@@ -7,8 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 
 import { openPlace } from '../api/directory/cluster.js';
-import { withHosts } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
+import { type OpenCluster, withHosts } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { formatDuration } from '../lib/units.js';
@@ -38,8 +37,7 @@ import type {
 import { SharedConsole } from './shared-console.js';
 import { UsageSeries } from './usage-series.js';
 import { operationsOn, VmActions } from './vm-actions.js';
-import { unknown, vmView } from './vm-view.js';
-import type { Observation, VmIdentity } from './vm-view.js';
+import { type Observation, unknown, type VmIdentity, vmView } from './vm-view.js';
 
 interface Connection {
   readonly cluster: OpenCluster;

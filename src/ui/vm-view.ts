@@ -1,8 +1,7 @@
 /** A VM and its hosts as the API reports them, from the replicas' status. */
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { memberIn, verdictOf } from '../api/admin/protection.js';
-import { isHeard } from '../api/admin/status.js';
-import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
+import { isHeard, type ReplicaStatus, type StatusRow } from '../api/admin/status.js';
 import { cardsOf } from '../api/config/vm-config.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { Examination, Health } from '../operations/observe/health.js';

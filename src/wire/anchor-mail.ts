@@ -4,8 +4,7 @@
  */
 import { pack, unpack } from 'msgpackr';
 
-import { areCounts, areTriples } from './disk-history.js';
-import type { Branch } from './disk-history.js';
+import { areCounts, areTriples, type Branch } from './disk-history.js';
 import { mailTags } from './engine-mail.js';
 
 export interface Anchor {

@@ -4,8 +4,7 @@
  */
 import { pack } from 'msgpackr';
 
-import { diskContents } from '../lib/disks.js';
-import type { DiskContent } from '../lib/disks.js';
+import { type DiskContent, diskContents } from '../lib/disks.js';
 import { isCount, unpacked } from './unpacked.js';
 
 export const mailTags = {

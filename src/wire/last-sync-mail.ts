@@ -4,11 +4,9 @@
  */
 import { pack } from 'msgpackr';
 
-import { areCounts, areTriples } from './disk-history.js';
-import type { Branch } from './disk-history.js';
+import { areCounts, areTriples, type Branch } from './disk-history.js';
 import { mailTags } from './engine-mail.js';
-import { maxGrantBytes, sessionKeyBytes } from './transfer-messages.js';
-import type { SessionId } from './transfer-messages.js';
+import { maxGrantBytes, type SessionId, sessionKeyBytes } from './transfer-messages.js';
 import { unpacked } from './unpacked.js';
 
 export type LastSyncMail = { readonly session: SessionId } & (

@@ -1,10 +1,8 @@
 /** One set of messages for all kinds of session. The last sync has its own encoding, which carries no reasons. */
 import { assert } from '../lib/assert.js';
 import { mailTags } from './engine-mail.js';
-import { decodeLastSync, encodeLastSync } from './last-sync-mail.js';
-import type { LastSyncMail } from './last-sync-mail.js';
-import { decodeTransfer, encodeTransfer } from './transfer-messages.js';
-import type { SessionId, TransferMessage } from './transfer-messages.js';
+import { decodeLastSync, encodeLastSync, type LastSyncMail } from './last-sync-mail.js';
+import { decodeTransfer, encodeTransfer, type SessionId, type TransferMessage } from './transfer-messages.js';
 
 export type SessionKind = 'resync' | 'verify' | 'last-sync';
 

@@ -5,8 +5,7 @@
 import { pack } from 'msgpackr';
 
 import { assert } from '../lib/assert.js';
-import { areTriples } from './disk-history.js';
-import type { Branch } from './disk-history.js';
+import { areTriples, type Branch } from './disk-history.js';
 import { isCount, unpacked } from './unpacked.js';
 import type { Op, View } from './viewstamp.js';
 

@@ -4,12 +4,10 @@ import { monotonicMs } from '../../src/lib/time.js';
 import { reach } from '../../cluster/demo/stage.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './limits.js';
-import { execute, outputOf, Session } from './programs.js';
-import type { Argv } from './programs.js';
+import { type Argv, execute, outputOf, Session } from './programs.js';
 import type { RunState } from './run-state.js';
 import { WaitingClient } from './waiting-client.js';
-import { idsIn, ssh } from './workloads.js';
-import type { Workload } from './workloads.js';
+import { idsIn, ssh, type Workload } from './workloads.js';
 import { Writer } from './writer.js';
 
 const printBootId = 'cat /proc/sys/kernel/random/boot_id';

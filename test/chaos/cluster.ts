@@ -1,8 +1,7 @@
 /** The cluster under test: its CLI, its status, and the links and processes of its hosts. */
 import { dirname, join } from 'node:path';
 
-import { loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
 import { findDaemon } from '../../src/api/host/lifecycle.js';
 import type { ReplicaStatus, StatusRow } from '../../src/api/admin/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
@@ -13,10 +12,8 @@ import { monotonicMs } from '../../src/lib/time.js';
 import { seconds } from '../../cluster/demo/stage.js';
 import { SlowFsync } from '../faults/slow-fsync.js';
 import { isVolume, mountVolume } from '../faults/volumes.js';
-import { execute, outputOf } from './programs.js';
-import type { Argv, Result } from './programs.js';
-import { StepAborted } from './run-state.js';
-import type { RunState } from './run-state.js';
+import { type Argv, execute, outputOf, type Result } from './programs.js';
+import { type RunState, StepAborted } from './run-state.js';
 
 const cli = join(repositoryRoot, 'dist/src/cli/main.js');
 const netScript = join(repositoryRoot, 'cluster/hosts/net');

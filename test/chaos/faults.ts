@@ -2,15 +2,13 @@
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 
-import { nodePaths } from '../../src/api/directory/cluster.js';
-import type { NodePaths } from '../../src/api/directory/cluster.js';
+import { nodePaths, type NodePaths } from '../../src/api/directory/cluster.js';
 import type { ClusterConfig } from '../../src/api/config/config.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { assert } from '../../src/lib/assert.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { answered } from '../../src/operations/replicas.js';
-import { cutOneWay, cutReplication, hang } from '../faults/gray-faults.js';
-import type { Cable, Repair } from '../faults/gray-faults.js';
+import { type Cable, cutOneWay, cutReplication, hang, type Repair } from '../faults/gray-faults.js';
 import { fillVolume, freezeVolume } from '../faults/volumes.js';
 import { limits } from './limits.js';
 import { execute, outputOf } from './programs.js';

@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 
 import { repositoryRoot } from '../../src/lib/root.js';
-import { files, postgres, redis } from './workloads.js';
-import type { Workload } from './workloads.js';
+import { files, postgres, redis, type Workload } from './workloads.js';
 
 export interface Guest {
   readonly name: string;

@@ -2,12 +2,10 @@
 import { randomInt } from 'node:crypto';
 
 import { FalconError } from '../../src/lib/errors.js';
-import { backupSettings } from '../../src/lib/release-mode.js';
-import type { BackupSetting } from '../../src/lib/release-mode.js';
+import { type BackupSetting, backupSettings } from '../../src/lib/release-mode.js';
 import { actions } from './actions.js';
 import type { Action } from './step.js';
-import { guests } from './guests.js';
-import type { Guest } from './guests.js';
+import { type Guest, guests } from './guests.js';
 
 export interface Options {
   readonly seconds: number;

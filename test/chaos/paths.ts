@@ -1,7 +1,6 @@
 /** One path of replication fails. The VM must be protected again while that lasts, and traffic must return after it. */
 import { answered } from '../../src/operations/replicas.js';
-import { cutOneWay, failSwitch } from '../faults/gray-faults.js';
-import type { Repair } from '../faults/gray-faults.js';
+import { cutOneWay, failSwitch, type Repair } from '../faults/gray-faults.js';
 import type { Action, Step } from './step.js';
 
 async function failPath(step: Step, name: string, inject: (node: string) => Repair): Promise<void> {

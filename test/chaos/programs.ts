@@ -1,6 +1,5 @@
 /** Child processes of a chaos run. None blocks the event loop, which times the clients' requests. */
-import { execFile, spawn } from 'node:child_process';
-import type { ChildProcessWithoutNullStreams } from 'node:child_process';
+import { type ChildProcessWithoutNullStreams, execFile, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
 import { keepTail } from '../../src/lib/processes.js';

@@ -5,8 +5,7 @@
 import { availableParallelism } from 'node:os';
 
 import { nodePaths } from '../../src/api/directory/cluster.js';
-import { canDelayLinks, delayLink, slowDown } from '../faults/gray-faults.js';
-import type { Cable, Repair } from '../faults/gray-faults.js';
+import { type Cable, canDelayLinks, delayLink, type Repair, slowDown } from '../faults/gray-faults.js';
 import { fillVolume, freezeVolume } from '../faults/volumes.js';
 import { limits } from './limits.js';
 import { Session } from './programs.js';

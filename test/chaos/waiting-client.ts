@@ -1,6 +1,5 @@
 /** A client that rightly waits, for a queue or a lock, and a second connection that can end its wait. Neither reconnects. */
-import { Session } from './programs.js';
-import type { Argv } from './programs.js';
+import { type Argv, Session } from './programs.js';
 
 /** Requests with one line of response each. */
 export interface Waiting {

@@ -4,8 +4,7 @@ import { monotonicMs, sleep } from '../../src/lib/time.js';
 import { seconds } from '../../cluster/demo/stage.js';
 import type { Session } from './programs.js';
 import type { RunState } from './run-state.js';
-import { idsIn } from './workloads.js';
-import type { Workload } from './workloads.js';
+import { idsIn, type Workload } from './workloads.js';
 
 const notableStallMs = 3000;
 

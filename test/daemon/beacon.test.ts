@@ -4,12 +4,10 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { Bootstrap } from '../../src/adapters/control/bootstrap.js';
-import { sendGuestSignal } from '../../src/adapters/control/guest-signal.js';
-import type { GuestSignal } from '../../src/adapters/control/guest-signal.js';
+import { type GuestSignal, sendGuestSignal } from '../../src/adapters/control/guest-signal.js';
 import type { Instruction } from '../../src/daemon/beacon/instruction.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { formats } from '../../src/lib/formats.js';

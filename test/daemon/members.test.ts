@@ -11,8 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 import { changeMembers, noteMembership } from '../../src/operations/members/membership.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
-import { run, whyNoNamespaces } from '../support/network.js';
-import type { Ran } from '../support/network.js';
+import { type Ran, run, whyNoNamespaces } from '../support/network.js';
 import { hasEnded } from '../support/processes.js';
 import { steadyTiming } from '../support/timing.js';
 

@@ -1,6 +1,5 @@
 /** README's "Protect a VM", and the routine work on its hosts. One connection to the guest lasts until the hosts shut down together. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import type { ClusterConfig } from '../../src/api/config/config.js';
 import { whyNoMachines } from '../support/machines.js';

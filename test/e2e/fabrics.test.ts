@@ -6,8 +6,7 @@ import t from 'tap';
 
 import type { PeerStatus, ReplicaStatus } from '../../src/api/admin/status.js';
 import { signal } from '../../src/lib/processes.js';
-import { FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
-import type { FabricBed } from '../support/fabric-cluster.js';
+import { type FabricBed, FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { netScript, run, whyNoNamespaces } from '../support/network.js';
 import { steadyTiming } from '../support/timing.js';

@@ -1,6 +1,5 @@
 /** The guest image: the builder's manners, and a guest that boots, says that it is ready, and serves. */
-import { spawn, spawnSync } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -12,8 +11,7 @@ import { RemoteClient } from '../../cluster/demo/remote-client.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
-import { run, testLan, whyNoNamespaces } from '../support/network.js';
-import type { TestLan } from '../support/network.js';
+import { run, testLan, type TestLan, whyNoNamespaces } from '../support/network.js';
 import { served } from '../support/serving.js';
 
 const build = join(repositoryRoot, 'cluster/guest/build');

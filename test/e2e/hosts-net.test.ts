@@ -7,8 +7,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { temporaryDirectory } from '../support/directory.js';
-import { run, testLan, whyNoNamespaces } from '../support/network.js';
-import type { TestLan } from '../support/network.js';
+import { run, testLan, type TestLan, whyNoNamespaces } from '../support/network.js';
 
 const cannot = whyNoNamespaces();
 const skip = cannot === null ? {} : { skip: cannot };

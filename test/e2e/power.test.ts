@@ -1,19 +1,15 @@
 /** Power controls as hosts have them: IPMI by ipmitool and a BMC of its own, Redfish by HTTPS. What they switch off is a process. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
-import t from 'tap';
-import type { Test } from 'tap';
+import { type ChildProcess, spawn } from 'node:child_process';
+import t, { type Test } from 'tap';
 
 import type { HostRecord } from '../../src/fleet/types.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { controlOf } from '../../src/manager/controls.js';
-import { switchPower } from '../../src/manager/power.js';
-import type { PowerOutcome } from '../../src/manager/power.js';
+import { type PowerOutcome, switchPower } from '../../src/manager/power.js';
 import type { PowerControl } from '../../src/manager/providers.js';
 import { seal } from '../../src/manager/seal.js';
-import { IpmiBmc, RedfishBmc } from '../support/bmc.js';
-import type { Switched } from '../support/bmc.js';
+import { IpmiBmc, RedfishBmc, type Switched } from '../support/bmc.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { findProcesses } from '../support/processes.js';
 

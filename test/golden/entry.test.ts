@@ -5,8 +5,13 @@ import t from 'tap';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 import { crc32c } from '../../src/wire/crc32c.js';
-import { decodeEntry, encodeEntry, entryBytes, entryHeaderBytes } from '../../src/wire/entry.js';
-import type { EntryKindName } from '../../src/wire/entry.js';
+import {
+  decodeEntry,
+  encodeEntry,
+  entryBytes,
+  entryHeaderBytes,
+  type EntryKindName,
+} from '../../src/wire/entry.js';
 
 interface Golden {
   readonly name: string;

@@ -7,8 +7,7 @@ import { probeCpu } from '../../src/adapters/qemu/cpu-probe.js';
 import { KvmGuest } from '../../src/adapters/qemu/kvm-guest.js';
 import { bestOf } from '../../src/operations/create/cpu-choice.js';
 import { thisCpuHost } from '../../src/hosts/cpu-host.js';
-import { isVcpu } from '../../src/lib/cpu.js';
-import type { CpuReport, Vcpu } from '../../src/lib/cpu.js';
+import { type CpuReport, isVcpu, type Vcpu } from '../../src/lib/cpu.js';
 
 export interface CpuResults {
   readonly best: string;

@@ -11,8 +11,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 
-import { numaFacts } from '../../src/adapters/host-facts.js';
-import type { HostFacts } from '../../src/adapters/host-facts.js';
+import { type HostFacts, numaFacts } from '../../src/adapters/host-facts.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { until } from '../qemu/lines.js';
 import { ProbeGuest, RAM_BYTES } from './probe-guest.js';

@@ -16,8 +16,7 @@ import { PassThrough } from 'node:stream';
 import t from 'tap';
 
 import { findDisks, removeFilters } from '../../src/adapters/archive/archive-filter.js';
-import { sendArchive } from '../../src/adapters/archive/archive-send.js';
-import type { SendOptions } from '../../src/adapters/archive/archive-send.js';
+import { sendArchive, type SendOptions } from '../../src/adapters/archive/archive-send.js';
 import { BackupStaging } from '../../src/adapters/archive/archive-staging.js';
 import { receiveBackup } from '../../src/adapters/archive/archive-stream.js';
 import { clearArchive, lockArchive } from '../../src/adapters/archive/disk-archive.js';

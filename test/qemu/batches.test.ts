@@ -1,15 +1,13 @@
 // The responses of a guest with a backlog leave together. Under qtest the vCPU is never idle.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { temporaryDirectory } from '../support/directory.js';
 import { buildPeer, cannotRun, makeLab } from './lab.js';
 import { until } from './lines.js';
 import { Stream } from './stream.js';
-import { onWire } from './tcp-frames.js';
-import type { Segment } from './tcp-frames.js';
+import { onWire, type Segment } from './tcp-frames.js';
 import { noOffload, VirtioNet } from './virtio-net.js';
 
 t.setTimeout(600_000);

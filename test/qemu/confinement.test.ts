@@ -5,8 +5,7 @@ import { createServer } from 'node:net';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { launchCommand, whyUnconfined } from '../../src/adapters/qemu/confinement.js';
 import { swtpmAccess } from '../../src/adapters/qemu/swtpm.js';

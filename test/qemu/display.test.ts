@@ -5,8 +5,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { requestConsole } from '../../src/api/admin/console.js';
-import type { ConsoleConnection, ConsoleRequest } from '../../src/api/admin/console.js';
+import { type ConsoleConnection, type ConsoleRequest, requestConsole } from '../../src/api/admin/console.js';
 import { newHardware } from '../../src/api/config/hardware-config.js';
 import { startConsoleServer } from '../../src/daemon/console/console-server.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';

@@ -1,14 +1,12 @@
 // With offloads the guest exchanges large frames, and the rings carry what a wire would.
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { cannotRun, makeLab, RING_BYTES } from './lab.js';
 import { until } from './lines.js';
 import { offsetOf } from './stream.js';
 import { cut, offloaded, onWire, tcpFlags } from './tcp-frames.js';
 import { datagram, fragments, offloadedDatagram } from './udp-frames.js';
-import { features, noOffload, VirtioNet } from './virtio-net.js';
-import type { Packet } from './virtio-net.js';
+import { features, noOffload, type Packet, VirtioNet } from './virtio-net.js';
 
 t.setTimeout(1_200_000);
 const skip = cannotRun();

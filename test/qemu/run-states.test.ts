@@ -1,7 +1,6 @@
 // QEMU's run states, and what a guest can start that outlasts a pause. The test is the guest's driver, through qtest.
 import { once } from 'node:events';
-import { createServer } from 'node:net';
-import type { Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 
 import t from 'tap';

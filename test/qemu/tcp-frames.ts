@@ -1,6 +1,5 @@
 // TCP frames built field by field, to compare the offloads with.
-import { noOffload } from './virtio-net.js';
-import type { Packet } from './virtio-net.js';
+import { noOffload, type Packet } from './virtio-net.js';
 
 export const tcpFlags = { fin: 0x01, psh: 0x08, ack: 0x10, cwr: 0x80 } as const;
 

@@ -16,8 +16,7 @@ import { asFalconError, FalconError, formatError } from '../../src/lib/errors.js
 import { repositoryRoot } from '../../src/lib/root.js';
 import { Progress } from './progress.js';
 import { runAll } from './schedule.js';
-import { resultsOf, totalLine } from './totals.js';
-import type { Result } from './totals.js';
+import { type Result, resultsOf, totalLine } from './totals.js';
 
 const suffix = '.test.js';
 const belowDaemon = /^(qemu\/|kvm\/|softroce\/|e2e\/guest-image|e2e\/hosts-net)/;

@@ -6,8 +6,7 @@ import { Core } from '../../src/consensus/core.js';
 import type { CoreOptions, Effect, Event, HardState, Message, NodeId } from '../../src/consensus/types.js';
 import { assert } from '../../src/lib/assert.js';
 import type { Random } from '../../src/lib/random.js';
-import { noBase } from '../../src/wire/view-table.js';
-import type { LogBase, LogTail, ViewTableRow } from '../../src/wire/view-table.js';
+import { type LogBase, type LogTail, noBase, type ViewTableRow } from '../../src/wire/view-table.js';
 
 export interface Entry {
   readonly view: number;

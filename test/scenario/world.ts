@@ -4,8 +4,7 @@
 import { assert } from '../../src/lib/assert.js';
 import type { Effect, Message, NodeId } from '../../src/consensus/types.js';
 import { Random } from '../../src/lib/random.js';
-import { Replica } from './model.js';
-import type { Entry, Faults, Packet, Surroundings } from './model.js';
+import { type Entry, type Faults, type Packet, Replica, type Surroundings } from './model.js';
 
 export interface WorldOptions {
   readonly members: number;

@@ -1,6 +1,5 @@
 /** Records what every BackupsCore does as a primary, in the lines that test/model/trace.pml reads. It judges nothing. */
-import { incomingOf, isAwaited } from '../../src/backups/backup.js';
-import type { Backup, Transition } from '../../src/backups/backup.js';
+import { type Backup, incomingOf, isAwaited, type Transition } from '../../src/backups/backup.js';
 import { BackupsCore } from '../../src/backups/core.js';
 import type { BackupsEffect, BackupsFacts } from '../../src/backups/types.js';
 import type { NodeId } from '../../src/consensus/types.js';

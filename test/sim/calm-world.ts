@@ -3,8 +3,7 @@ import type { Test } from 'tap';
 
 import { Checkers } from './checkers.js';
 import { requestFrame } from './run.js';
-import { stepNs, World } from './world.js';
-import type { SimNode, WorldOptions } from './world.js';
+import { type SimNode, stepNs, World, type WorldOptions } from './world.js';
 
 export const stepsPerMs = 1e6 / stepNs;
 

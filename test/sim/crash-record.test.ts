@@ -11,8 +11,7 @@ import { intentsOf } from '../../src/adapters/disks/write-intents.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { Drill } from './drill.js';
-import { runDrill, scriptedPlan } from './drill-run.js';
-import type { DrillResult } from './drill-run.js';
+import { type DrillResult, runDrill, scriptedPlan } from './drill-run.js';
 import { exchange } from './exchange.js';
 import { scratchSlot, slotsAPage } from './host-storage.js';
 

@@ -1,34 +1,37 @@
 /** One seeded drill: a VM with a disk goes through a few episodes, and must be fully protected again after each. */
 import { Random } from '../../src/lib/random.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
-import { crashDuring, daemonFaultNames, daemonFaults } from './daemon-faults.js';
-import type { DaemonFault } from './daemon-faults.js';
+import { crashDuring, type DaemonFault, daemonFaultNames, daemonFaults } from './daemon-faults.js';
 import { Drill } from './drill.js';
 import { describe } from './engine.js';
-import { evidenceFaults, evidenceNames } from './evidence-faults.js';
-import type { EvidenceName } from './evidence-faults.js';
-import { canStrike, grayFault, grayNames, grayVictims } from './gray-faults.js';
-import type { GrayName, GrayVictim } from './gray-faults.js';
-import { hostShutdownNames, hostShutdowns, rebootBeside, rebootDuring } from './host-shutdowns.js';
-import type { HostShutdown } from './host-shutdowns.js';
-import { lastingFaultNames, lastingFaults } from './lasting-faults.js';
-import type { LastingFault } from './lasting-faults.js';
-import { changeMachine, changeNames, crashKinds } from './machine-changes.js';
-import type { MachineEpisode } from './machine-changes.js';
+import { evidenceFaults, type EvidenceName, evidenceNames } from './evidence-faults.js';
+import {
+  canStrike,
+  grayFault,
+  type GrayName,
+  grayNames,
+  type GrayVictim,
+  grayVictims,
+} from './gray-faults.js';
+import {
+  type HostShutdown,
+  hostShutdownNames,
+  hostShutdowns,
+  rebootBeside,
+  rebootDuring,
+} from './host-shutdowns.js';
+import { type LastingFault, lastingFaultNames, lastingFaults } from './lasting-faults.js';
+import { changeMachine, changeNames, crashKinds, type MachineEpisode } from './machine-changes.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
-import { pathFault, pathFaultNames } from './path-faults.js';
-import type { PathFault } from './path-faults.js';
+import { pathFault, type PathFault, pathFaultNames } from './path-faults.js';
 import { repairSteps } from './repair-steps.js';
-import { rot, rotUpsets, rotVictims } from './rot.js';
-import type { RotEpisode } from './rot.js';
+import { rot, type RotEpisode, rotUpsets, rotVictims } from './rot.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
 import { deployment, isDeploymentSeed, limits, mixedReleases } from './settings.js';
-import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
-import type { SharedName } from './shared-faults.js';
-import { killAtStep, streamSteps, victims } from './stream-steps.js';
-import type { StreamStep, Victim } from './stream-steps.js';
+import { sharedDurationsMs, sharedFault, type SharedName, sharedNames } from './shared-faults.js';
+import { killAtStep, type StreamStep, streamSteps, type Victim, victims } from './stream-steps.js';
 import type { WorldOptions } from './world.js';
 
 export type Operation = keyof typeof operations;

@@ -8,8 +8,7 @@ import { scratchSlot, slotsAPage } from './host-storage.js';
 import { Ledger } from './ledger.js';
 import { ProtectionCheckers } from './protection-checkers.js';
 import { Restarts } from './restarts.js';
-import { World } from './world.js';
-import type { SimNode, WorldOptions } from './world.js';
+import { type SimNode, World, type WorldOptions } from './world.js';
 
 /** After so long the primary's verdict has to account for a fault: five missed reports, and a margin. */
 export const detectionMs = 150;

@@ -1,6 +1,5 @@
 /** Guests get input before its commit. A primary that is cut off with such input breaks no connection, and loses no answer. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { bounds } from '../../src/lib/bounds.js';

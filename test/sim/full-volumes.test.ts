@@ -1,8 +1,7 @@
 /** Storage that refuses writes on several hosts at once. The guest is the same afterwards, and has lost nothing. */
 import { mkdirSync, rmdirSync, rmSync } from 'node:fs';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { Drill } from './drill.js';
 import { scriptedPlan } from './drill-run.js';

@@ -1,6 +1,5 @@
 /** Input is safe without a commit once every backup holds it: given to its guest, or kept for the replay. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { Life } from './life.js';

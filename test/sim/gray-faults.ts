@@ -8,8 +8,7 @@ import type { TransferOutcome } from '../../src/engine/members/handover.js';
 import { assert } from '../../src/lib/assert.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
-import { noFaults } from './host-faults.js';
-import type { HostFaults } from './host-faults.js';
+import { type HostFaults, noFaults } from './host-faults.js';
 import { limits } from './settings.js';
 import type { SimNode } from './world.js';
 

@@ -18,8 +18,7 @@ import type {
   GuestRunner,
   GuestSurvival,
 } from '../../src/ports/guest.js';
-import { SimDevices } from './devices.js';
-import type { DeviceWorld } from './devices.js';
+import { type DeviceWorld, SimDevices } from './devices.js';
 import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;

@@ -7,11 +7,9 @@ import type { DepartureFacts } from '../../src/guest/departure.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { crash, failStarts } from './daemon-faults.js';
-import { detectionMs } from './drill.js';
-import type { Drill } from './drill.js';
+import { detectionMs, type Drill } from './drill.js';
 import * as engine from './engine.js';
-import { canStrike, mend, suffer } from './gray-faults.js';
-import type { GrayName } from './gray-faults.js';
+import { canStrike, type GrayName, mend, suffer } from './gray-faults.js';
 import { limits, sessionWaitMs } from './settings.js';
 import type { SimNode } from './world.js';
 

@@ -19,8 +19,7 @@ import {
 import { join } from 'node:path';
 
 import { crashRecordName } from '../../src/adapters/disks/crash-record.js';
-import { mebibyte } from '../../src/lib/disks.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';
 
 export const pageBytes = 4096;
 export const pagesAMiB = mebibyte / pageBytes;

@@ -3,8 +3,7 @@ import type { Test } from 'tap';
 
 import type { Operation } from '../../cluster/demo/registers.js';
 import { Random } from '../../src/lib/random.js';
-import { calmWorld, stepsPerMs } from './calm-world.js';
-import type { Layout } from './calm-world.js';
+import { calmWorld, type Layout, stepsPerMs } from './calm-world.js';
 import type { Checkers } from './checkers.js';
 import { guestRuns, isStale } from './engine.js';
 import { requestFrame } from './run.js';

@@ -1,8 +1,7 @@
 /** Every gray fault on every kind of member, with the defaults of a new cluster. `make sim` draws the other modes. */
 import t from 'tap';
 
-import { variantsOf } from './combinations.js';
-import type { Coverage } from './combinations.js';
+import { type Coverage, variantsOf } from './combinations.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { canStrike, grayNames, grayVictims } from './gray-faults.js';
 

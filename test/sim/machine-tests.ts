@@ -1,11 +1,9 @@
 /** Changes of the machine as tests: each member crashes at each step, also while another one is away. */
 import t from 'tap';
 
-import { variantsOf } from './combinations.js';
-import type { Coverage } from './combinations.js';
+import { type Coverage, variantsOf } from './combinations.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
-import { changeNames, crashKinds } from './machine-changes.js';
-import type { MachineEpisode } from './machine-changes.js';
+import { changeNames, crashKinds, type MachineEpisode } from './machine-changes.js';
 import { deployment } from './settings.js';
 import type { WorldOptions } from './world.js';
 

@@ -1,6 +1,5 @@
 /** Changes of the running VM's machine. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { driveName } from './devices.js';
 import { Drill } from './drill.js';

@@ -1,6 +1,5 @@
 /** A VM with a disk grows, shrinks and is recovered under client load, in the steps that the CLI takes. */
-import { memberNamed } from '../../src/consensus/membership.js';
-import type { MemberChange } from '../../src/consensus/membership.js';
+import { type MemberChange, memberNamed } from '../../src/consensus/membership.js';
 import { advanceRecovery } from '../../src/engine/recovery.js';
 import { ReplicatedValue } from '../../src/engine/members/replicated-value.js';
 import { SharedMembership } from '../../src/engine/members/shared-membership.js';

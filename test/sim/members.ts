@@ -1,11 +1,9 @@
 /** Membership in a simulated world: what hosts store, what the handshake does with it, and the admin requests. */
-import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
-import type { MemberChange } from '../../src/consensus/membership.js';
+import { type MemberChange, memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import { quorumSize } from '../../src/consensus/quorum.js';
 import type { MemberOutcome } from '../../src/engine/vm/member-changes.js';
 import { assert } from '../../src/lib/assert.js';
-import { compareVersions, firstVersion } from '../../src/wire/membership.js';
-import type { Member, Membership } from '../../src/wire/membership.js';
+import { compareVersions, firstVersion, type Member, type Membership } from '../../src/wire/membership.js';
 import type { SimNode, World, WorldOptions } from './world.js';
 
 /** What one host has on disk of the membership. */

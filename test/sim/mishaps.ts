@@ -2,8 +2,7 @@
 import { rmSync } from 'node:fs';
 
 import { assert } from '../../src/lib/assert.js';
-import { detectionMs } from './drill.js';
-import type { Drill } from './drill.js';
+import { detectionMs, type Drill } from './drill.js';
 import * as engine from './engine.js';
 import { backupsLoseEachOther, failoverWithoutNic, stalls } from './gray-faults.js';
 import { noFaults } from './host-faults.js';

@@ -1,6 +1,5 @@
 /** Connections that the guest opens or forwards have no flow. They survive the primary's death all the same. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { Life } from './life.js';
 import type { WorldOptions } from './world.js';

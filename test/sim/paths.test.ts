@@ -2,8 +2,7 @@
 import t from 'tap';
 
 import { ReplicaEngine } from '../../src/engine/replica.js';
-import { runDrill, scriptedPlan } from './drill-run.js';
-import type { DrillPlan } from './drill-run.js';
+import { type DrillPlan, runDrill, scriptedPlan } from './drill-run.js';
 import { exchange } from './exchange.js';
 import type { PathFault } from './path-faults.js';
 

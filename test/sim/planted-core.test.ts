@@ -4,8 +4,7 @@ import { register } from 'node:module';
 import t from 'tap';
 
 import { messageOf } from '../../src/lib/errors.js';
-import { coreFaults } from './core-faults.js';
-import type { CoreFault } from './core-faults.js';
+import { type CoreFault, coreFaults } from './core-faults.js';
 
 register('./core-fault-hooks.js', import.meta.url);
 const { runDrill, scriptedPlan } = await import('./drill-run.js');

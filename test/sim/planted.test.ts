@@ -1,6 +1,5 @@
 /** Faults that are planted into the release of output are each found, by the checker that is there for it. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { InSyncSet } from '../../src/guest/in-sync.js';
 import { BackupsCore } from '../../src/backups/core.js';

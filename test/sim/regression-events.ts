@@ -9,13 +9,11 @@ import { TransferSource } from '../../src/transfer/source.js';
 import { Checkers } from './checkers.js';
 import { Drill } from './drill.js';
 import { sessionsOf, syncOpOf } from './engine.js';
-import { spy } from './events.js';
-import type { Observer } from './events.js';
+import { type Observer, spy } from './events.js';
 import { isNamed } from './gray-faults.js';
 import { Histories } from './histories.js';
 import { OutputRule } from './output-rule.js';
-import { World } from './world.js';
-import type { SimNode } from './world.js';
+import { type SimNode, World } from './world.js';
 
 /** Calls `look` before each step of a drill. */
 function eachStep(look: (drill: Drill) => void): (() => void)[] {

@@ -1,8 +1,7 @@
 /** The steps of an active backup's repair (native/plane/repair/repairs.h), at which a host can be killed. */
 import type { Drill } from './drill.js';
 import { guestIsBusy, isRepaired } from './engine.js';
-import { watchFor } from './stream-steps.js';
-import type { StreamStep } from './stream-steps.js';
+import { type StreamStep, watchFor } from './stream-steps.js';
 import type { SimNode } from './world.js';
 
 // In the order of the enumerations.

@@ -6,14 +6,12 @@ import { readFileSync } from 'node:fs';
 
 import { DiskUpdate, readDisk, settleDisks } from '../../src/adapters/disks/disk-update.js';
 import { differingPieces } from '../../src/adapters/archive/page-delta.js';
-import { changesSince, extentsBetween } from '../../src/guest/disk-changes.js';
-import type { DiskHistory } from '../../src/guest/disk-changes.js';
+import { changesSince, type DiskHistory, extentsBetween } from '../../src/guest/disk-changes.js';
 import { assert } from '../../src/lib/assert.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { FalconError, messageOf } from '../../src/lib/errors.js';
 import { Work } from '../../src/operations/archive/work.js';
-import { PointUpdate } from '../../src/operations/revert/point-update.js';
-import type { Source, Target } from '../../src/operations/revert/point-update.js';
+import { PointUpdate, type Source, type Target } from '../../src/operations/revert/point-update.js';
 import { PowerFailure } from '../support/power-failure.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';

@@ -1,7 +1,6 @@
 /** A scrub finds silent corruption on either server, during writes and failovers. */
 import { rmSync } from 'node:fs';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { noteComparison } from '../../src/daemon/archive/chains.js';
 import { Comparison } from '../../src/daemon/scrub/comparison.js';
@@ -10,8 +9,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';
 import { exchange } from './exchange.js';
-import { overwrite, scrubNow, scrubSound } from './rot.js';
-import type { RotEpisode } from './rot.js';
+import { overwrite, type RotEpisode, scrubNow, scrubSound } from './rot.js';
 import { deployment } from './settings.js';
 import type { SimNode, WorldOptions } from './world.js';
 

@@ -2,14 +2,12 @@
 import { safetyOf } from '../../src/consensus/safety.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { backupSettings } from '../../src/lib/release-mode.js';
-import type { BackupSetting, ReleaseMode } from '../../src/lib/release-mode.js';
+import { type BackupSetting, backupSettings, type ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
 import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncOpOf } from './engine.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { deployment, isDeploymentSeed, mixedReleases, otherTimes } from './settings.js';
-import { stepNs, vmMac, World } from './world.js';
-import type { SimNode, WorldOptions } from './world.js';
+import { type SimNode, stepNs, vmMac, World, type WorldOptions } from './world.js';
 
 export interface RunResult extends CheckpointCounts {
   readonly seed: number;

@@ -2,8 +2,7 @@
  * Lease times change while leaders are cut off: two gates are never open, and all members end up with the same times. Durability
  * becomes `disk`, and all hosts lose power: nothing is lost. Planted faults are found.
  */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import { defaultTiming } from '../../src/api/config/config.js';

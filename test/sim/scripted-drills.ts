@@ -2,10 +2,8 @@
 import t from 'tap';
 
 import type { BackupSetting } from '../../src/lib/release-mode.js';
-import { variantsOf } from './combinations.js';
-import type { Coverage } from './combinations.js';
-import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
-import type { Episode } from './drill-run.js';
+import { type Coverage, variantsOf } from './combinations.js';
+import { type Episode, mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
 
 export const scripts: readonly { name: string; seed: number; episodes: Episode[]; expected: object }[] = [
   ...operationNames.map((operation, seed) => ({

@@ -1,6 +1,5 @@
 /** A fault is detected in time although a backup has another one. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';

@@ -1,9 +1,7 @@
 /** A simulated cluster's configuration, and where the simulator shrinks the daemon's sizes and times. */
 import type { NativePlaneOptions } from '../../src/adapters/addon/native.js';
-import { firstDifference } from '../../src/adapters/control/hello.js';
-import type { Terms } from '../../src/adapters/control/hello.js';
-import { defaultTiming, parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { firstDifference, type Terms } from '../../src/adapters/control/hello.js';
+import { type ClusterConfig, defaultTiming, parseConfig } from '../../src/api/config/config.js';
 import { defaultBackups, machineOptions } from '../../src/cli/new-cluster.js';
 import type { Timing } from '../../src/consensus/safety.js';
 import type { EngineSettings } from '../../src/daemon/setup/engine-settings.js';

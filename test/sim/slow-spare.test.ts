@@ -1,6 +1,5 @@
 /** An active backup that the VM can do without delays no client, and is in sync only when it has caught up. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import { bounds } from '../../src/lib/bounds.js';

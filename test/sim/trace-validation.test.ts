@@ -2,8 +2,7 @@
 import t from 'tap';
 
 import { BackupsCore } from '../../src/backups/core.js';
-import { recordTraces } from './backups-trace.js';
-import type { Trace } from './backups-trace.js';
+import { recordTraces, type Trace } from './backups-trace.js';
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { exchange } from './exchange.js';
 import { findDeviation } from './trace-validation.js';

@@ -8,8 +8,7 @@ import t from 'tap';
 
 import { assert } from '../../src/lib/assert.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { recordTraces } from './backups-trace.js';
-import type { Trace } from './backups-trace.js';
+import { recordTraces, type Trace } from './backups-trace.js';
 
 const contextLines = 40;
 /** An upper bound of the verifier's search depth. */

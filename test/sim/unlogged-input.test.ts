@@ -1,6 +1,5 @@
 /** `vm.backups` changes between `auto` and `passive` under open connections, so input enters and leaves the log. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { resolveBackups } from '../../src/api/config/backups.js';

@@ -13,12 +13,16 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { intentsOf } from '../../src/adapters/disks/write-intents.js';
 import { convertEvent } from '../../src/adapters/addon/native-plane.js';
 import { progressBuffer, readProgress } from '../../src/adapters/addon/plane-progress.js';
-import { defaultTiming } from '../../src/api/config/config.js';
-import type { ClusterConfig, TimingConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, defaultTiming, type TimingConfig } from '../../src/api/config/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
 import type { EngineOptions, TransferFiles } from '../../src/engine/types.js';
-import { forces, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
-import type { Durability, SafetyState } from '../../src/consensus/safety.js';
+import {
+  type Durability,
+  forces,
+  safetyAtStart,
+  safetyOf,
+  type SafetyState,
+} from '../../src/consensus/safety.js';
 import { planeOptions } from '../../src/daemon/setup/native-options.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
 import type { DisruptionRecord } from '../../src/guest/disruptions.js';
@@ -28,19 +32,14 @@ import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
 import type { VolumeState } from '../../src/ports/volumes.js';
 import { loadTestAddon } from '../support/test-addon.js';
 import { Beacons } from './beacons.js';
-import { firstMachine } from './devices.js';
-import type { HostMachine } from './devices.js';
+import { firstMachine, type HostMachine } from './devices.js';
 import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
-import { exchangeByte } from './flipped.js';
-import type { Flipped } from './flipped.js';
-import { sameImage, SimGuest } from './guest.js';
-import type { GuestMemoryImage } from './guest.js';
-import { noFaults, noSpace } from './host-faults.js';
-import type { HostFaults } from './host-faults.js';
+import { exchangeByte, type Flipped } from './flipped.js';
+import { type GuestMemoryImage, sameImage, SimGuest } from './guest.js';
+import { type HostFaults, noFaults, noSpace } from './host-faults.js';
 import { HostStorage } from './host-storage.js';
 import { LinkDelays } from './link-delays.js';
-import { firstSeat, shakeHands } from './members.js';
-import type { Seat } from './members.js';
+import { firstSeat, type Seat, shakeHands } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
 import type { SimPaths } from './paths.js';
 import {

@@ -6,8 +6,7 @@ import type { Test } from 'tap';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { healthLine } from '../../src/operations/observe/health.js';
-import type { Health } from '../../src/operations/observe/health.js';
+import { type Health, healthLine } from '../../src/operations/observe/health.js';
 import type { Ran } from './network.js';
 
 const patience = { timeoutMs: 120_000, everyMs: 500 };

@@ -2,11 +2,9 @@
  * Power controls as hosts have them: one process for each, which a power control's client talks to as it would to a real one. ipmi_sim speaks IPMI 2.0 over the network;
  * the Redfish service is this file's. What they switch is for whoever makes them to say, and may take as long as it likes.
  */
-import { execFileSync, spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { chmodSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:https';
-import type { Server } from 'node:https';
+import { createServer, type Server } from 'node:https';
 import { join } from 'node:path';
 
 export type PowerOrder = 'on' | 'off' | 'reset';

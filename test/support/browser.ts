@@ -2,8 +2,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 
-import { chromium } from 'playwright-core';
-import type { Browser, Page } from 'playwright-core';
+import { type Browser, chromium, type Page } from 'playwright-core';
 
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from './directory.js';

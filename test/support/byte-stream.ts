@@ -1,6 +1,5 @@
 /** A TCP connection of a load program: what is awaited must come, and nothing else. */
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 /** Longer than any take-over, also on a machine with much else to do. */
 const answerMs = 30_000;

@@ -5,8 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync } from 'node:fs';
-import { connect, createServer } from 'node:net';
-import type { AddressInfo, Socket } from 'node:net';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 
 import { loadNative } from '../../src/adapters/addon/native.js';
 import { Conntrack } from '../../src/adapters/host/conntrack.js';

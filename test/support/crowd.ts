@@ -5,8 +5,7 @@
  * how many of the first were ended, and what the last one was answered.
  */
 import { once } from 'node:events';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 const [host = '', port = '', count = '', idleMs = ''] = process.argv.slice(2);
 

@@ -6,8 +6,7 @@
  * to it. So a single answer tells the whole order before it, and whoever answers the same number twice, or an
  * older one after a newer one, has let out what it must not.
  */
-import { spawn } from 'node:child_process';
-import type { ChildProcessByStdio } from 'node:child_process';
+import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';

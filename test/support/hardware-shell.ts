@@ -4,8 +4,7 @@ import type { Test } from 'tap';
 import { reach } from '../../cluster/demo/stage.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { startProgram } from './consoles.js';
-import { runLong } from './live-cluster.js';
-import type { LiveCluster } from './live-cluster.js';
+import { type LiveCluster, runLong } from './live-cluster.js';
 
 /** The guest reports that it is ready just before its shell listens. */
 export async function shell(t: Test, cluster: LiveCluster, line: string): Promise<string> {

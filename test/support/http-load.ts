@@ -6,8 +6,7 @@
  */
 import { sleep } from '../../src/lib/time.js';
 import { ByteStream } from './byte-stream.js';
-import { pages } from './web-pages.js';
-import type { PagePath } from './web-pages.js';
+import { type PagePath, pages } from './web-pages.js';
 
 const [host = '', port = '', mode = '', amount = ''] = process.argv.slice(2);
 /** Of one kept connection; a machine with few processors runs three guests. */

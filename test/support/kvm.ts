@@ -5,8 +5,7 @@ import { hostKvmWorks } from '../../cluster/softroce/host-kvm.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { qemuBinary } from '../qemu/lab.js';
 import { guestImage } from '../qemu/redis-guest.js';
-import { bedScript, runProgram } from '../softroce/bed.js';
-import type { BedRun, RunOptions } from '../softroce/bed.js';
+import { type BedRun, bedScript, type RunOptions, runProgram } from '../softroce/bed.js';
 
 export interface KvmOptions extends RunOptions {
   /** Slows the AMD bed's clock by this factor. `timeoutMs` goes by the host's clock. */

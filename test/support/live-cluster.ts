@@ -7,10 +7,8 @@ import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { RemoteClient } from '../../cluster/demo/remote-client.js';
-import { loadConfig, shmDirectory, writeConfig } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterPlace, loadConfig, shmDirectory, writeConfig } from '../../src/api/directory/cluster.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
@@ -18,8 +16,7 @@ import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from './directory.js';
-import { netScript, run } from './network.js';
-import type { Ran } from './network.js';
+import { netScript, type Ran, run } from './network.js';
 import { findProcesses } from './processes.js';
 
 interface Test {

@@ -6,8 +6,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { decodeEntry, entryMagic } from '../../src/wire/entry.js';
-import type { DecodedEntry } from '../../src/wire/entry.js';
+import { type DecodedEntry, decodeEntry, entryMagic } from '../../src/wire/entry.js';
 
 /** The entries from the oldest that is kept to the newest, without a hole. */
 export function readLogFiles(directory: string): DecodedEntry[] {

@@ -4,8 +4,7 @@
  *
  * Each has a bridge br0, which its cable and its own address are on. The operator is on the LAN, too, and has a key for ssh.
  */
-import { execFileSync, spawn, spawnSync } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import {
   chmodSync,
@@ -23,8 +22,7 @@ import { basename, dirname, join } from 'node:path';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { StockHosts } from './stock-hosts.js';
-import type { StockOptions } from './stock-hosts.js';
+import { StockHosts, type StockOptions } from './stock-hosts.js';
 
 /** With 30 s for STP. */
 const bootMs = 90_000;

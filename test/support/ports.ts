@@ -1,7 +1,6 @@
 /** TCP ports on the loopback interface for a test's own servers. */
 import { once } from 'node:events';
-import { createServer } from 'node:net';
-import type { AddressInfo, Server } from 'node:net';
+import { type AddressInfo, createServer, type Server } from 'node:net';
 
 export async function occupy(port = 0): Promise<{ readonly server: Server; readonly port: number }> {
   const server = createServer().listen(port, '127.0.0.1');

@@ -8,12 +8,10 @@ import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { whyNoVolumes } from '../faults/volumes.js';
-import { nodePaths } from '../../src/api/directory/cluster.js';
-import type { NodePaths } from '../../src/api/directory/cluster.js';
+import { nodePaths, type NodePaths } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { diskBuses } from '../../src/lib/disks.js';
 import { repositoryRoot } from '../../src/lib/root.js';

@@ -7,8 +7,7 @@
  * No answer depends on what another connection does at the same time: a guest that lags gets the input of several
  * connections at once, and may serve them in another order.
  */
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 const [host = '', port = '', mode = '', ...rest] = process.argv.slice(2);
 const replyMs = 30_000;

@@ -1,8 +1,7 @@
 /** Whether a cluster serves: a client that writes (cluster/demo) goes on being acknowledged. */
 import type t from 'tap';
 
-import type { Tally } from '../../cluster/demo/remote-client.js';
-import type { RemoteClient } from '../../cluster/demo/remote-client.js';
+import type { RemoteClient, Tally } from '../../cluster/demo/remote-client.js';
 import { waitUntil } from '../../src/lib/time.js';
 
 type Test = Parameters<Parameters<typeof t.test>[0]>[0];

@@ -6,8 +6,7 @@
  * burst were answered, and what the other client was.
  */
 import { once } from 'node:events';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 const [host = '', port = '', burst = '', count = '', other = ''] = process.argv.slice(2);
 const patienceMs = 60_000;

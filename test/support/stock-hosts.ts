@@ -1,6 +1,5 @@
 /** What an installed server has, and a bare container lacks: its own /etc/hosts, DNS, NetworkManager, and its own ssh key. */
-import { execFileSync, spawn, spawnSync } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 

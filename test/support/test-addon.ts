@@ -1,6 +1,10 @@
 /** falcon-test.node (test/sim/native/test_module.cc): the addon with the simulator and with input faults. */
-import { loadAddon } from '../../src/adapters/addon/native.js';
-import type { NativeAddon, NativeReplica, NativeReplicaOptions } from '../../src/adapters/addon/native.js';
+import {
+  loadAddon,
+  type NativeAddon,
+  type NativeReplica,
+  type NativeReplicaOptions,
+} from '../../src/adapters/addon/native.js';
 
 export interface FaultyReplicaOptions extends NativeReplicaOptions {
   /** In the guest's input, each text is replaced by another of the same length. */

@@ -1,6 +1,5 @@
 /** Time limits for tests that share the machine with other work. */
-import { defaultTiming } from '../../src/api/config/config.js';
-import type { TimingConfig } from '../../src/api/config/config.js';
+import { defaultTiming, type TimingConfig } from '../../src/api/config/config.js';
 
 /** `timeouts.silentMemberMs`, for tests that wait for it or beyond it. */
 export const silentMemberMs = 5000;

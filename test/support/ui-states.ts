@@ -6,8 +6,7 @@ import { examineHealth } from '../../src/operations/observe/health.js';
 import type { VmView } from '../../src/ui/schemas.js';
 import { vmView } from '../../src/ui/vm-view.js';
 import { sampleUsage } from './usage.js';
-import { rowsOf } from './verdicts.js';
-import type { Situation } from './verdicts.js';
+import { rowsOf, type Situation } from './verdicts.js';
 
 export const packageVersion = '0.4.0+20270104211500+qemu10.0.2+ds-2+deb13u1+qemu7.2+dfsg-7+deb12u18';
 

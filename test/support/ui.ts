@@ -1,6 +1,5 @@
 /** For tests of `falcon ui`: the command as a process, and a backend whose data a test sets. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -10,26 +9,24 @@ import { keepTail } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import type { Output } from '../../src/operations/output.js';
 import type { Backend, VmBackend } from '../../src/ui/route.js';
-import type {
-  ActionInputs,
-  ActionName,
-  ActionView,
-  EventView,
-  HostView,
-  LatencyView,
-  PointsView,
-  TimelineView,
-  TransferResult,
-  UsagePoint,
-  UsageView,
-  VmView,
+import {
+  type ActionInputs,
+  type ActionName,
+  actionNames,
+  type ActionView,
+  type EventView,
+  type HostView,
+  type LatencyView,
+  type PointsView,
+  type TimelineView,
+  type TransferResult,
+  type UsagePoint,
+  type UsageView,
+  type VmView,
 } from '../../src/ui/schemas.js';
-import { actionNames } from '../../src/ui/schemas.js';
-import { startUiServer } from '../../src/ui/server.js';
-import type { UiServer } from '../../src/ui/server.js';
+import { startUiServer, type UiServer } from '../../src/ui/server.js';
 import { SharedConsole } from '../../src/ui/shared-console.js';
-import { VmActions } from '../../src/ui/vm-actions.js';
-import type { Operations } from '../../src/ui/vm-actions.js';
+import { type Operations, VmActions } from '../../src/ui/vm-actions.js';
 
 interface Test {
   teardown(handler: () => unknown): void;

@@ -1,14 +1,12 @@
 /** The admin socket: answers, refusals, and clients that mean no good. */
 import { spawnSync } from 'node:child_process';
 import { existsSync, statSync, writeFileSync } from 'node:fs';
-import { connect, createServer } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 
 import { callDaemon } from '../../src/api/admin/client.js';
 import { errorFrom, LineSplitter } from '../../src/api/admin/protocol.js';
-import { startAdminServer } from '../../src/api/admin/server.js';
-import type { AdminHandlers } from '../../src/api/admin/server.js';
+import { type AdminHandlers, startAdminServer } from '../../src/api/admin/server.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';

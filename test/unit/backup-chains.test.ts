@@ -4,8 +4,7 @@ import t from 'tap';
 import { noteComparison, noteDisksEqual } from '../../src/daemon/archive/chains.js';
 import { sync } from '../../src/daemon/admin/requests.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
-import { diskOrigin } from '../../src/guest/schedule.js';
-import type { DiskOrigin } from '../../src/guest/schedule.js';
+import { diskOrigin, type DiskOrigin } from '../../src/guest/schedule.js';
 import { refusal } from '../support/refusal.js';
 
 const nodes = ['h1', 'h2'].map((name, id) => ({ name, id, vm: true }));

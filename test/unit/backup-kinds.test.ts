@@ -1,14 +1,12 @@
 /** With `vm.backups: auto`, a new primary inherits active backups only if its predecessor had chosen them. */
 import t from 'tap';
 
-import { BackupKinds } from '../../src/engine/backups/backup-kinds.js';
-import type { KindsPorts } from '../../src/engine/backups/backup-kinds.js';
+import { BackupKinds, type KindsPorts } from '../../src/engine/backups/backup-kinds.js';
 import type { Survey } from '../../src/engine/vm/roster.js';
 import type { EngineOptions } from '../../src/engine/types.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 import type { PlaneProgress } from '../../src/ports/data-plane.js';
-import { noGuest, noHostReport } from '../../src/wire/engine-mail.js';
-import type { GuestPhase } from '../../src/wire/engine-mail.js';
+import { type GuestPhase, noGuest, noHostReport } from '../../src/wire/engine-mail.js';
 import { noStream } from '../support/peer-facts.js';
 
 /** `choices`: what the primaries before it have reported. No guest is passive. */

@@ -1,8 +1,7 @@
 /** When `vm.backups: auto` makes backups passive, and active again. */
 import t from 'tap';
 
-import { BackupModePolicy, defaultBackupPolicy } from '../../src/backups/mode.js';
-import type { CostSample } from '../../src/backups/mode.js';
+import { BackupModePolicy, type CostSample, defaultBackupPolicy } from '../../src/backups/mode.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 
 const { windowMs, trialMinMs } = defaultBackupPolicy;

@@ -1,16 +1,20 @@
 /** When guests are booted and when input is let in: the rules one by one, and that no state waits for ever. */
 import t from 'tap';
 
-import { BootBackOff, decideBoot } from '../../src/guest/boot-policy.js';
-import type { BootFacts, BootPolicyOptions } from '../../src/guest/boot-policy.js';
+import {
+  BootBackOff,
+  type BootFacts,
+  type BootPolicyOptions,
+  decideBoot,
+} from '../../src/guest/boot-policy.js';
 import { Random } from '../../src/lib/random.js';
 import {
   decodeGuestReport,
   encodeGuestReport,
+  type GuestReport,
   noGuest,
   noGuest as none,
 } from '../../src/wire/engine-mail.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
 
 const options: BootPolicyOptions = {
   mode: 'each',

@@ -2,14 +2,21 @@
 import t from 'tap';
 
 import { diskOrigin, learnNote } from '../../src/guest/disk-origin.js';
-import { BootableSets, keepsBootableAt } from '../../src/guest/bootable-set.js';
-import type { BootableSet, LoggedEntry } from '../../src/guest/bootable-set.js';
-import { countAfterHalt, countOnOperatorChoice, encodeInSync } from '../../src/guest/in-sync.js';
-import type { InSyncEntry } from '../../src/guest/in-sync.js';
+import {
+  type BootableSet,
+  BootableSets,
+  keepsBootableAt,
+  type LoggedEntry,
+} from '../../src/guest/bootable-set.js';
+import {
+  countAfterHalt,
+  countOnOperatorChoice,
+  encodeInSync,
+  type InSyncEntry,
+} from '../../src/guest/in-sync.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import type { DiskNote } from '../../src/ports/disk-notes.js';
-import { noGuest } from '../../src/wire/engine-mail.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
+import { type GuestReport, noGuest } from '../../src/wire/engine-mail.js';
 
 function inSync(op: number, entry: InSyncEntry): LoggedEntry {
   return { kind: entryKinds.inSync, op, payload: encodeInSync(entry) };

@@ -1,20 +1,16 @@
 /** The bootstrap: who may join, who is refused, and that strangers cost no more than the bounds say. */
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
-import type { AddressInfo, Socket } from 'node:net';
-import { connect as tlsConnect } from 'node:tls';
-import type { ConnectionOptions, TLSSocket } from 'node:tls';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { connect as tlsConnect, type ConnectionOptions, type TLSSocket } from 'node:tls';
 
 import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
 import { Bootstrap, bootstrapIdentity } from '../../src/adapters/control/bootstrap.js';
-import { either, encodeHello } from '../../src/adapters/control/hello.js';
+import { either, encodeHello, type Hello, type Terms } from '../../src/adapters/control/hello.js';
 import { dialTls } from '../../src/adapters/control/tls.js';
-import { formats, rangeText, spokenFrom } from '../../src/lib/formats.js';
-import type { Range } from '../../src/lib/formats.js';
-import type { Hello, Terms } from '../../src/adapters/control/hello.js';
+import { formats, type Range, rangeText, spokenFrom } from '../../src/lib/formats.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 import { MockClock } from '../support/mock-clock.js';

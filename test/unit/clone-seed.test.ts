@@ -1,15 +1,13 @@
 /** The cloud-init seed of a clone fits the clone. No guest runs. */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { checkDescription, partsOf } from '../../src/api/archive/manifest.js';
 import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
-import { seedFiles } from '../../src/import/cloud-init-seed.js';
-import type { CloudInit } from '../../src/import/cloud-init-seed.js';
+import { type CloudInit, seedFiles } from '../../src/import/cloud-init-seed.js';
 import { freeTargets, writeManifest } from '../../src/operations/archive/archive-files.js';
 import { Work } from '../../src/operations/archive/work.js';
 import type { CloneParams } from '../../src/operations/create/clone.js';

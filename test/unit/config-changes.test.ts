@@ -4,8 +4,7 @@ import { isDeepStrictEqual } from 'node:util';
 import t from 'tap';
 
 import { changesOf } from '../../src/api/config/config-changes.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 
 const base = {

@@ -1,8 +1,7 @@
 /** Every field of the configuration, wrong in every way that it can be. */
 import { chmodSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { loadCluster, loadConfig } from '../../src/api/directory/cluster.js';
 import { defaultLog, defaultTiming, defaultVerbs, parseConfig } from '../../src/api/config/config.js';

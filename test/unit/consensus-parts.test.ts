@@ -5,8 +5,7 @@ import { isQuorum, quorumSize } from '../../src/consensus/quorum.js';
 import { Timeout, jittered, randomBetween } from '../../src/consensus/timer.js';
 import { InvariantError, assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { agreementOp } from '../../src/wire/view-table.js';
-import type { LogTail, ViewTableRow } from '../../src/wire/view-table.js';
+import { agreementOp, type LogTail, type ViewTableRow } from '../../src/wire/view-table.js';
 import { compareViewstamps } from '../../src/wire/viewstamp.js';
 
 interface NaiveEntry {

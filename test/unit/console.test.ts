@@ -8,8 +8,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import t, { type Test } from 'tap';
 
 import type { QemuConsole } from '../../src/adapters/qemu/qemu-console.js';
-import { requestConsole } from '../../src/api/admin/console.js';
-import type { ConsoleRequest } from '../../src/api/admin/console.js';
+import { type ConsoleRequest, requestConsole } from '../../src/api/admin/console.js';
 import { startConsoleServer } from '../../src/daemon/console/console-server.js';
 import { InputBarrier } from '../../src/engine/backups/input-barrier.js';
 import type { MemberStanding } from '../../src/guest/verdict.js';

@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, rmSync, truncateSync, utimesSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { intendedSince, intentsOf, resetIntents } from '../../src/adapters/disks/write-intents.js';

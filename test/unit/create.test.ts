@@ -1,14 +1,12 @@
 /** `falcon create`: the disks and the seed of a cloud image, and the drive of an installer. */
 import { existsSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { loadConfig } from '../../src/api/directory/cluster.js';
 import { seedFiles } from '../../src/import/cloud-init-seed.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { cloudInitOf } from '../../src/operations/create/cloud-init.js';
-import type { CloudInitWishes } from '../../src/operations/create/cloud-init.js';
+import { cloudInitOf, type CloudInitWishes } from '../../src/operations/create/cloud-init.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { biosDisk, shell } from '../support/disk-images.js';
 import { falcon } from '../support/live-cluster.js';

@@ -1,7 +1,6 @@
 /** What still works with a falcon.json that is broken or old, and against daemons of an unsupported release. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Test } from 'tap';
 
 import { keepLastGood, loadConfig, openLastGood, writeConfig } from '../../src/api/directory/cluster.js';
 import { parseConfig } from '../../src/api/config/config.js';
@@ -12,7 +11,7 @@ import { FalconError } from '../../src/lib/errors.js';
 import { fetchAll, refuseSilence } from '../../src/operations/replicas.js';
 import { temporaryDirectory } from '../support/directory.js';
 
-import t from 'tap';
+import t, { type Test } from 'tap';
 
 const short = { version: 1, cluster: 'demo-0a1b2c3d', nodes: [{ name: 'h1', address: '127.0.0.1' }] };
 

@@ -1,6 +1,5 @@
 /** The demo's client has to notice every way in which a server can fail it, or its "lost: 0" means nothing. */
-import { createServer } from 'node:net';
-import type { AddressInfo, Socket } from 'node:net';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
 
 import t from 'tap';
 

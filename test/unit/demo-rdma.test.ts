@@ -2,8 +2,7 @@
 import t from 'tap';
 
 import { rdmaDemoOptions } from '../../cluster/demo/options.js';
-import { makeRdmaReport } from '../../cluster/demo/rdma-report.js';
-import type { Observed } from '../../cluster/demo/rdma-report.js';
+import { makeRdmaReport, type Observed } from '../../cluster/demo/rdma-report.js';
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 
 function primaries(accelerator: string, rdma: { posted: number } | null): Observed['primaries'] {

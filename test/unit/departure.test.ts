@@ -1,8 +1,7 @@
 /** What a member does before systemd stops it. Members 0 and 1 run guests, 2 is a witness, and 0 leads. */
 import t from 'tap';
 
-import { Departure } from '../../src/guest/departure.js';
-import type { DepartureFacts, DepartureReason } from '../../src/guest/departure.js';
+import { Departure, type DepartureFacts, type DepartureReason } from '../../src/guest/departure.js';
 import type { MemberStanding } from '../../src/guest/verdict.js';
 import { bounds } from '../../src/lib/bounds.js';
 

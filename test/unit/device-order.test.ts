@@ -2,21 +2,23 @@
 import t from 'tap';
 
 import { driveArguments, nicArguments } from '../../src/adapters/qemu/qemu-devices.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { newHardware, pinnedHardware } from '../../src/api/config/hardware-config.js';
 import { cardsOf } from '../../src/api/config/vm-config.js';
 import { whyNotHotPluggable } from '../../src/api/directory/hot-plug.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { q35Board } from '../../src/import/proxmox-devices.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { devicesOf } from '../../src/lib/domain.js';
-import type { Settings } from '../../src/lib/domain.js';
-import { slotsOf, withSparePorts } from '../../src/lib/hardware.js';
-import type { Chipset } from '../../src/lib/hardware.js';
+import { devicesOf, type Settings } from '../../src/lib/domain.js';
+import { type Chipset, slotsOf, withSparePorts } from '../../src/lib/hardware.js';
 import { removeDisk } from '../../src/operations/hardware/remove-disk.js';
-import { addDisk, addNic, removeNic } from '../../src/operations/hardware/shape-edits.js';
-import type { Operator, ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import {
+  addDisk,
+  addNic,
+  type Operator,
+  removeNic,
+  type ShapeEdit,
+} from '../../src/operations/hardware/shape-edits.js';
 import { withDiskSlotsOf } from '../../src/operations/hardware/slot-choice.js';
 
 const macOf = (number: number): string => `52:54:00:00:00:${number.toString(16).padStart(2, '0')}`;

@@ -3,14 +3,12 @@ import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { closeSync, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { DiskIdentity } from '../../src/adapters/disks/disk-identity.js';
 import { DiskGenerations } from '../../src/guest/generations.js';
-import { mebibyte } from '../../src/lib/disks.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { run } from '../support/network.js';
 

@@ -3,8 +3,7 @@ import t from 'tap';
 
 import { Random } from '../../src/lib/random.js';
 import { compareDeviceStates } from '../../src/transfer/device-state.js';
-import { composeState } from '../qemu/state-file.js';
-import type { StateFile } from '../qemu/state-file.js';
+import { composeState, type StateFile } from '../qemu/state-file.js';
 
 interface Device {
   readonly idstr: string;

@@ -1,8 +1,7 @@
 /** An incremental backup names every extent in which its snapshot differs from the last point, whichever member it reads. */
 import t from 'tap';
 
-import { baseGeneration, changesSince } from '../../src/guest/disk-changes.js';
-import type { DiskHistory } from '../../src/guest/disk-changes.js';
+import { baseGeneration, changesSince, type DiskHistory } from '../../src/guest/disk-changes.js';
 import { commonGeneration, DiskGenerations } from '../../src/guest/generations.js';
 import { Random } from '../../src/lib/random.js';
 

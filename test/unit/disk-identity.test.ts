@@ -12,8 +12,7 @@ import {
 import { uptime } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { DiskIdentity } from '../../src/adapters/disks/disk-identity.js';

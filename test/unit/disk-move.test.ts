@@ -16,8 +16,13 @@ import t from 'tap';
 import { dataBytes } from '../../src/adapters/data-bytes.js';
 import { DiskNoteFile, readNote } from '../../src/adapters/disks/disk-files.js';
 import { parseConfig } from '../../src/api/config/config.js';
-import { diskPlaces, loadConfig, nodePaths, writeConfig } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import {
+  type ClusterPlace,
+  diskPlaces,
+  loadConfig,
+  nodePaths,
+  writeConfig,
+} from '../../src/api/directory/cluster.js';
 import { DiskMove } from '../../src/hosts/disk-move.js';
 import { moveDisks } from '../../src/operations/lifecycle/move-disks.js';
 import { temporaryDirectory } from '../support/directory.js';

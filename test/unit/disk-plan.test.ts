@@ -2,18 +2,26 @@
 import t from 'tap';
 
 import { portableVm } from '../../src/api/archive/manifest.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { withLayout } from '../../src/api/directory/disk-layout.js';
 import { describeChanges, qemuVmOf, shapeOf } from '../../src/api/directory/vm-shape.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 import { isLaterOrder, orderOf } from '../../src/guest/shape.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { removeDisk } from '../../src/operations/hardware/remove-disk.js';
-import { addDisk, growDisk, setResources } from '../../src/operations/hardware/shape-edits.js';
-import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
-import { layoutOf, namesOf, planDisks } from '../../src/operations/revert/disk-plan.js';
-import type { DiskPlan, MemberLayout } from '../../src/operations/revert/disk-plan.js';
+import {
+  addDisk,
+  growDisk,
+  setResources,
+  type ShapeEdit,
+} from '../../src/operations/hardware/shape-edits.js';
+import {
+  type DiskPlan,
+  layoutOf,
+  type MemberLayout,
+  namesOf,
+  planDisks,
+} from '../../src/operations/revert/disk-plan.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { changed, machinesIn } from '../support/settings.js';
 

@@ -7,10 +7,9 @@ import { DiskRecord } from '../../src/engine/vm/disk-record.js';
 import { Peers } from '../../src/engine/members/peers.js';
 import type { DiskContent } from '../../src/lib/disks.js';
 import type { DiskNote, DiskNotes } from '../../src/ports/disk-notes.js';
-import { noGuest } from '../../src/wire/engine-mail.js';
+import { type GuestReport, noGuest } from '../../src/wire/engine-mail.js';
 import { diskOrigin, learnNote } from '../../src/guest/disk-origin.js';
 import { checkpointFiles } from '../../src/adapters/disks/checkpoint-files.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
 
 class Notes implements DiskNotes {
   note: DiskNote;

@@ -6,16 +6,14 @@ import t from 'tap';
 
 import { portableVm } from '../../src/api/archive/manifest.js';
 import { changesOf } from '../../src/api/config/config-changes.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { newDevicesOf } from '../../src/api/directory/next-shape.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { addedPaths } from '../../src/api/host/allowed-paths.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 import { slotsOf } from '../../src/lib/hardware.js';
 import { removeDisk } from '../../src/operations/hardware/remove-disk.js';
-import { addDisk } from '../../src/operations/hardware/shape-edits.js';
-import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import { addDisk, type ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
 import { definitionOf } from '../../src/operations/libvirt/definition.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { changed, machinesIn } from '../support/settings.js';

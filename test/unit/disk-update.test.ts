@@ -3,22 +3,20 @@ import { randomBytes } from 'node:crypto';
 import { appendFileSync, existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { DiskUpdate, requireUpdateRoom, settleDisks } from '../../src/adapters/disks/disk-update.js';
 import { appendWrites, commitLogs, committedLayout } from '../../src/adapters/disks/redo-log.js';
 import { examineStopped } from '../../src/adapters/disks/stopped-disks.js';
 import {
+  type DiskHistory,
   exactGeneration,
   extentsBetween,
   historyFrom,
   historyOfDisks,
 } from '../../src/guest/disk-changes.js';
-import type { DiskHistory } from '../../src/guest/disk-changes.js';
-import { mebibyte, uefiVariablesName } from '../../src/lib/disks.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
+import { type DiskPlace, mebibyte, uefiVariablesName } from '../../src/lib/disks.js';
 import { Random } from '../../src/lib/random.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { PowerFailure } from '../support/power-failure.js';

@@ -1,14 +1,11 @@
 /** A hang, a flood and an exception on the display, between a mock of QEMU's VNC server and a console client. */
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { QemuConsole } from '../../src/adapters/qemu/qemu-console.js';
-import type { ConsoleParts } from '../../src/adapters/qemu/qemu-console.js';
+import { type ConsoleParts, QemuConsole } from '../../src/adapters/qemu/qemu-console.js';
 import { requestConsole } from '../../src/api/admin/console.js';
 import { startConsoleServer } from '../../src/daemon/console/console-server.js';
 import { InputLedger } from '../../src/daemon/console/console-session.js';

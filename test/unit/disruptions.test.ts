@@ -3,8 +3,13 @@ import t from 'tap';
 
 import { exitStatusOf } from '../../src/daemon/exit-status.js';
 import { afterComparison, areKnownToDiffer, noDifferences } from '../../src/guest/disk-differences.js';
-import { decideDisruption } from '../../src/guest/disruptions.js';
-import type { Disruption, DisruptionRecord, EndReason, GuestFacts } from '../../src/guest/disruptions.js';
+import {
+  decideDisruption,
+  type Disruption,
+  type DisruptionRecord,
+  type EndReason,
+  type GuestFacts,
+} from '../../src/guest/disruptions.js';
 import { exitCodes, FalconError } from '../../src/lib/errors.js';
 
 const newest: GuestFacts = { phase: 'running', bootOp: 10, mark: { view: 4, bootOp: 10 } };

@@ -1,6 +1,5 @@
 /** Commands that need the primary, such as `falcon backup`, outlast a failover or a lapse of the lease. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { verdictOf } from '../../src/api/admin/protection.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';

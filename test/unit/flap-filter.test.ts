@@ -4,8 +4,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import type { EventRecord } from '../../src/api/admin/events.js';
-import { FlapFilter } from '../../src/daemon/observe/flap-filter.js';
-import type { Notification } from '../../src/daemon/observe/flap-filter.js';
+import { FlapFilter, type Notification } from '../../src/daemon/observe/flap-filter.js';
 import { Notifier } from '../../src/daemon/observe/notifier.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { Random } from '../../src/lib/random.js';

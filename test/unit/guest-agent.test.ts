@@ -1,14 +1,12 @@
 /** A guest's file systems are thawed, whatever becomes of the backup that froze them, and whatever the agent replies. */
 import { duplexPair } from 'node:stream';
 import { setImmediate as turn } from 'node:timers/promises';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import type { GuestAgent } from '../../src/adapters/qemu/guest-agent.js';
 import { listenToGuest } from '../../src/adapters/qemu/guest-channel.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { failure, FakeAgent } from '../support/fake-agent.js';
-import type { AgentTraits } from '../support/fake-agent.js';
+import { type AgentTraits, failure, FakeAgent } from '../support/fake-agent.js';
 import { MockClock } from '../support/mock-clock.js';
 
 const freeze = 'guest-fsfreeze-freeze';

@@ -10,18 +10,24 @@ import { unprobed } from '../../src/engine/vm/readiness.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import { formats } from '../../src/lib/formats.js';
 import { bootModes } from '../../src/guest/boot-policy.js';
-import { entryKinds } from '../../src/ports/data-plane.js';
-import type { DataPlane, PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
+import {
+  type DataPlane,
+  entryKinds,
+  type PlaneEvent,
+  type PlaneProgress,
+} from '../../src/ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { encodeGuestReport, mailTags, noGuest } from '../../src/wire/engine-mail.js';
-import { encodeMessage } from '../../src/wire/messages.js';
-import type { Message } from '../../src/wire/messages.js';
+import { encodeMessage, type Message } from '../../src/wire/messages.js';
 import { noBase } from '../../src/wire/view-table.js';
-import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
-import type { TransferMessage } from '../../src/wire/transfer-messages.js';
-import { plainPeer } from '../support/peer-facts.js';
-import { noStream } from '../support/peer-facts.js';
+import {
+  encodeTransfer,
+  sessionId,
+  sessionKeyBytes,
+  type TransferMessage,
+} from '../../src/wire/transfer-messages.js';
+import { noStream, plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const times = { electionTimeoutMinMs: 1e6, electionTimeoutMaxMs: 2e6, leaseMs: 40, driftMarginMs: 2 };

@@ -2,8 +2,7 @@
 import t from 'tap';
 
 import { transferWithRetries } from '../../src/daemon/admin/repeated-transfer.js';
-import { Handover } from '../../src/engine/members/handover.js';
-import type { TransferOutcome } from '../../src/engine/members/handover.js';
+import { Handover, type TransferOutcome } from '../../src/engine/members/handover.js';
 
 const self = 0;
 const target = 2;

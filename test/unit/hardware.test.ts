@@ -7,11 +7,9 @@ import t from 'tap';
 import { firstDifference } from '../../src/adapters/control/hello.js';
 import { addMedia, MediaCheck } from '../../src/adapters/qemu/media.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { newHardware, pinnedHardware } from '../../src/api/config/hardware-config.js';
-import { cardsOf } from '../../src/api/config/vm-config.js';
-import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 import {
   chipsets,

@@ -3,14 +3,12 @@ import { execFileSync } from 'node:child_process';
 import t from 'tap';
 
 import type { StatusRow } from '../../src/api/admin/status.js';
-import { unreadyTexts } from '../../src/health/faults.js';
-import type { UnreadyCode } from '../../src/health/faults.js';
+import { type UnreadyCode, unreadyTexts } from '../../src/health/faults.js';
 import type { Host } from '../../src/hosts/host.js';
 import { falconCommand } from '../../src/lib/shell.js';
 import { checkHealth, healthLine, healthOf } from '../../src/operations/observe/health.js';
 import { hostTolerance } from '../../src/operations/observe/host-tolerance.js';
-import { rowsOf, threeHosts } from '../support/verdicts.js';
-import type { Situation } from '../support/verdicts.js';
+import { rowsOf, type Situation, threeHosts } from '../support/verdicts.js';
 
 const place = { directory: '/db', config: threeHosts };
 const away: Situation = { tolerated: 0, standings: { h3: 'unreachable' } };

@@ -4,8 +4,7 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import t from 'tap';
 
-import { deviceNames, volumesOf } from '../../src/adapters/host/host-devices.js';
-import type { UsedDevices } from '../../src/adapters/host/host-devices.js';
+import { deviceNames, type UsedDevices, volumesOf } from '../../src/adapters/host/host-devices.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const sysfs = temporaryDirectory(t);

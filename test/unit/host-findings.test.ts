@@ -3,8 +3,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { hostFacts } from '../../src/adapters/host-facts.js';
-import type { HostFacts } from '../../src/adapters/host-facts.js';
+import { hostFacts, type HostFacts } from '../../src/adapters/host-facts.js';
 import { zonesIn } from '../../src/adapters/host/confinement.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';

@@ -5,11 +5,11 @@ import t from 'tap';
 import {
   decodeGuestReport,
   encodeGuestReport,
+  type GuestReport,
   mailTags,
   memberFaults,
   noGuest,
 } from '../../src/wire/engine-mail.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
 
 const report: GuestReport = {
   ...noGuest,

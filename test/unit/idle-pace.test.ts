@@ -1,8 +1,6 @@
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { IdlePace } from '../../src/engine/idle-pace.js';
-import type { Deadlines } from '../../src/engine/idle-pace.js';
+import { type Deadlines, IdlePace } from '../../src/engine/idle-pace.js';
 import { noGuest, saysTheSame } from '../../src/wire/engine-mail.js';
 
 const quiet = { heldSince: null };

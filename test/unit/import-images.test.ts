@@ -1,8 +1,7 @@
 /** Images in every format and wrapping give the same disk. Damaged and foreign ones are refused with the cause. */
 import { existsSync, readdirSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { Differences } from '../../src/import/differences.js';
 import { inspectBootDisk } from '../../src/import/image-check.js';

@@ -1,13 +1,11 @@
 /** The IPMI driver, through ipmitool, against a BMC with an IPv6 address that has only cipher suite 17. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { waitUntil } from '../../src/lib/time.js';
 import { UnconfirmedError } from '../../src/manager/bmc-retry.js';
 import { checkPowerUrl } from '../../src/manager/controls.js';
 import { IpmiPower } from '../../src/manager/ipmi.js';
-import { switchPower } from '../../src/manager/power.js';
-import type { PowerOutcome } from '../../src/manager/power.js';
+import { type PowerOutcome, switchPower } from '../../src/manager/power.js';
 import { Cipher17Bmc } from '../support/cipher-17-bmc.js';
 
 // They spend their time waiting.

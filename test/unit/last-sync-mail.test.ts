@@ -4,8 +4,7 @@ import t from 'tap';
 
 import { Random } from '../../src/lib/random.js';
 import { mailTags } from '../../src/wire/engine-mail.js';
-import { decodeLastSync, encodeLastSync } from '../../src/wire/last-sync-mail.js';
-import type { LastSyncMail } from '../../src/wire/last-sync-mail.js';
+import { decodeLastSync, encodeLastSync, type LastSyncMail } from '../../src/wire/last-sync-mail.js';
 import { maxGrantBytes, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
 
 const session = sessionId(3, 1);

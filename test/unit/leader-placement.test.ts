@@ -5,11 +5,9 @@ import t from 'tap';
 
 import { HostLoad } from '../../src/adapters/host/host-load.js';
 import { changesOf } from '../../src/api/config/config-changes.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { placementOf } from '../../src/api/config/placement-config.js';
-import { LeaderPlacement } from '../../src/guest/leader-placement.js';
-import type { Candidate, PlacementFacts } from '../../src/guest/leader-placement.js';
+import { type Candidate, LeaderPlacement, type PlacementFacts } from '../../src/guest/leader-placement.js';
 import { Random } from '../../src/lib/random.js';
 import { decodeOffer, encodeOffer } from '../../src/wire/placement-mail.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -1,6 +1,5 @@
 /** What is ended belongs to this very directory: not to one whose path ends alike, nor to the one that this is a copy of. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,8 +8,7 @@ import { randomBytes } from 'node:crypto';
 import t from 'tap';
 
 import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/host/claim.js';
-import { nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
 import { parseConfig } from '../../src/api/config/config.js';
 import { stopCluster, stopDaemons, stopOrder } from '../../src/api/host/lifecycle.js';
 import { commandLine } from '../../src/lib/processes.js';

@@ -1,7 +1,6 @@
 import t from 'tap';
 
-import { LoadDetector } from '../../src/engine/load-detector.js';
-import type { Traffic } from '../../src/engine/load-detector.js';
+import { LoadDetector, type Traffic } from '../../src/engine/load-detector.js';
 
 /** For how many of the ticks in 3 s the VM is lightly used, and for how many idle. */
 function idleTicks(traffic: (now: number) => Partial<Traffic>): number[] {

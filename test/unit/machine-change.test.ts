@@ -6,20 +6,16 @@ import { Readable } from 'node:stream';
 import t from 'tap';
 
 import { storeMedia } from '../../src/adapters/qemu/media.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { whyNotHotPluggable } from '../../src/api/directory/hot-plug.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
-import { describeMachine, machineDigest } from '../../src/guest/machine.js';
-import type { MachineState } from '../../src/guest/machine.js';
-import { isMediaOrder, laterMedia, mediaAtStart } from '../../src/guest/media.js';
-import type { MediaOrder } from '../../src/guest/media.js';
+import { describeMachine, machineDigest, type MachineState } from '../../src/guest/machine.js';
+import { isMediaOrder, laterMedia, mediaAtStart, type MediaOrder } from '../../src/guest/media.js';
 import { hotPlugOrder, judgeOffer, orderOf } from '../../src/guest/shape.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { untilApplied } from '../../src/operations/hardware/running-machine.js';
-import { addDisk, addNic, setResources } from '../../src/operations/hardware/shape-edits.js';
-import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import { addDisk, addNic, setResources, type ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const [a, b] = ['a'.repeat(64), 'b'.repeat(64)];

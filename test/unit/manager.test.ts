@@ -1,15 +1,13 @@
 /** The manager of a fleet, three members of it over a log that this test keeps, with simulated hosts. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import t from 'tap';
 
 import type { FleetNote, HostRecord, HostSpec, Order, Refusal } from '../../src/fleet/types.js';
 import { asFalconError } from '../../src/lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../src/lib/time.js';
-import type { LogEntry } from '../../src/manager/fleet-log.js';
-import { FleetLog, packEntry, packSnapshot } from '../../src/manager/fleet-log.js';
+import { FleetLog, type LogEntry, packEntry, packSnapshot } from '../../src/manager/fleet-log.js';
 import { Manager } from '../../src/manager/manager.js';
 import {
   SimulatedPower,

@@ -14,17 +14,16 @@ import {
   adopts,
   changed,
   isConfirmed,
+  type MemberChange,
   recovered,
   refusalOf,
   restated,
   seatsOf,
 } from '../../src/consensus/membership.js';
-import type { MemberChange } from '../../src/consensus/membership.js';
 import { Memory } from '../../src/daemon/state/remembered.js';
 import { removalObstacle, verdictDuringChange } from '../../src/guest/member-changes.js';
 import type { MemberStanding, Verdict } from '../../src/guest/verdict.js';
-import { isMembership } from '../../src/wire/membership.js';
-import type { Membership } from '../../src/wire/membership.js';
+import { isMembership, type Membership } from '../../src/wire/membership.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const config = parseConfig({

@@ -10,8 +10,7 @@ import { powerOn } from '../../src/operations/lifecycle/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';
 import { MockClock } from '../support/mock-clock.js';
-import { rowsOf, scriptedCluster } from '../support/verdicts.js';
-import type { Situation } from '../support/verdicts.js';
+import { rowsOf, scriptedCluster, type Situation } from '../support/verdicts.js';
 
 const quiet = { out: () => undefined, say: () => undefined };
 const stopped: Situation = { outage: 'stopped', power: { desired: 'stopped', lastHalt: 'poweroff' } };

@@ -4,11 +4,9 @@ import { once } from 'node:events';
 import { closeSync, ftruncateSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { keptNames, takeOrphan } from '../../src/adapters/qemu/orphan.js';
-import type { Orphan, SilentQemu } from '../../src/adapters/qemu/orphan.js';
+import { keptNames, type Orphan, type SilentQemu, takeOrphan } from '../../src/adapters/qemu/orphan.js';
 import { SharedFile } from '../../src/adapters/qemu/shared-file.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';

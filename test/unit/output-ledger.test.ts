@@ -6,8 +6,12 @@ import { firstDifference } from '../../src/output/difference.js';
 import { judge } from '../../src/output/judge.js';
 import { OutputLedger } from '../../src/output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../src/output/types.js';
-import { checkHeaderBytes, checkItemBytes, decodeCheck } from '../../src/wire/output-check.js';
-import type { VerdictRecord } from '../../src/wire/output-check.js';
+import {
+  checkHeaderBytes,
+  checkItemBytes,
+  decodeCheck,
+  type VerdictRecord,
+} from '../../src/wire/output-check.js';
 import { decodeOutputMail, encodeOutputMail, noVerdict } from '../../src/wire/output-mail.js';
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);

@@ -2,8 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import type { Range } from '../../src/adapters/archive/archive-filter.js';
 import { mebibyte } from '../../src/lib/disks.js';

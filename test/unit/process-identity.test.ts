@@ -1,17 +1,14 @@
 /** A process that only has the arguments of Falcon's is not found, does not block a start, and is not signalled. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { parseConfig } from '../../src/api/config/config.js';
-import { nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { type ClusterPlace, nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
 import { claimCluster, refuseElsewhere } from '../../src/api/host/claim.js';
 import { guestIdentity } from '../../src/api/host/guest-identity.js';
 import {

@@ -1,8 +1,7 @@
 /** Long steps on a terminal and in a log, and long lines of `falcon status`. */
 import { PassThrough } from 'node:stream';
 import type { WriteStream } from 'node:tty';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { folded } from '../../src/cli/status-summary.js';
 import { terminalOutput } from '../../src/cli/terminal.js';

@@ -8,8 +8,7 @@ import { linkOf } from '../../src/adapters/host/link-speed.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import type { ClusterSpec } from '../../src/operations/create/create.js';
-import { describeCost, estimateCost } from '../../src/operations/libvirt/cost.js';
-import type { Member } from '../../src/operations/libvirt/cost.js';
+import { describeCost, estimateCost, type Member } from '../../src/operations/libvirt/cost.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { MockClock } from '../support/mock-clock.js';
 

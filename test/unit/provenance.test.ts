@@ -5,8 +5,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { placeholderXml, readPlaceholder } from '../../src/adapters/libvirt/placeholder.js';
-import type { Placeholder } from '../../src/adapters/libvirt/placeholder.js';
+import { type Placeholder, placeholderXml, readPlaceholder } from '../../src/adapters/libvirt/placeholder.js';
 import { mediaDirectory } from '../../src/api/directory/cluster.js';
 import { changedPart, wasAdoptedHere } from '../../src/operations/libvirt/provenance.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -5,8 +5,7 @@ import t from 'tap';
 import { Differences } from '../../src/import/differences.js';
 import { readShowcmd } from '../../src/import/proxmox-command-line.js';
 import { ProxmoxConfig } from '../../src/import/proxmox-config.js';
-import { readProxmox } from '../../src/import/proxmox.js';
-import type { FindVolume, ProxmoxVm, Surroundings } from '../../src/import/proxmox.js';
+import { type FindVolume, type ProxmoxVm, readProxmox, type Surroundings } from '../../src/import/proxmox.js';
 import { deviceObjections } from '../../src/lib/domain.js';
 import { swtpmFileOf, tpmDiskOf } from '../../src/lib/tpm-state.js';
 

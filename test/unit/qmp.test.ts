@@ -1,14 +1,11 @@
 /** The client of QEMU's monitor: ids, events, time limits, and ends; nothing is left waiting. */
 import { once } from 'node:events';
-import { createServer, connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test as TapTest } from 'tap';
+import t, { type Test as TapTest } from 'tap';
 
-import { QmpClient } from '../../src/adapters/qemu/qmp.js';
-import type { QmpOptions } from '../../src/adapters/qemu/qmp.js';
+import { QmpClient, type QmpOptions } from '../../src/adapters/qemu/qmp.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';

@@ -2,13 +2,11 @@
 import t from 'tap';
 
 import { verbsOptions } from '../../src/adapters/addon/verbs-options.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { rdmaFindings } from '../../src/operations/check/rdma-findings.js';
 import { dispatch } from '../../src/api/admin/request-table.js';
 import { hostRequests } from '../../src/hosts/host-requests.js';
-import { runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
-import type { RdmaEndpoint, RdmaProbeStep } from '../../src/hosts/rdma-probe.js';
+import { type RdmaEndpoint, type RdmaProbeStep, runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import { FalconError } from '../../src/lib/errors.js';
 
 const configWith = (more: object): ClusterConfig =>

@@ -1,8 +1,7 @@
 /** How an operator gets to the VM. */
 import t from 'tap';
 
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { reachLines } from '../../src/operations/lifecycle/reach.js';
 
 const config = (vm: object, netns: object = {}): ClusterConfig =>

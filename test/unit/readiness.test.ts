@@ -2,15 +2,11 @@
 import t from 'tap';
 
 import { maskOf } from '../../src/guest/in-sync.js';
-import { protection } from '../../src/guest/protection.js';
-import type { ProtectionFacts } from '../../src/guest/protection.js';
-import { failoverRank } from '../../src/guest/rank.js';
-import type { MemberFacts } from '../../src/guest/rank.js';
+import { protection, type ProtectionFacts } from '../../src/guest/protection.js';
+import { failoverRank, type MemberFacts } from '../../src/guest/rank.js';
 import { impairmentOf, impairments } from '../../src/health/faults.js';
-import { cutMembers, deadLinks } from '../../src/guest/peer-links.js';
-import type { DeadLink } from '../../src/guest/peer-links.js';
-import { memberFaults, noGuest } from '../../src/wire/engine-mail.js';
-import type { MemberFault } from '../../src/wire/engine-mail.js';
+import { cutMembers, type DeadLink, deadLinks } from '../../src/guest/peer-links.js';
+import { type MemberFault, memberFaults, noGuest } from '../../src/wire/engine-mail.js';
 
 type Member = Pick<MemberFacts, 'witness' | 'report'>;
 

@@ -5,11 +5,9 @@ import type { ServerResponse } from 'node:http';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { switchPower } from '../../src/manager/power.js';
-import type { PowerOrder, PowerOutcome } from '../../src/manager/power.js';
+import { type PowerOrder, type PowerOutcome, switchPower } from '../../src/manager/power.js';
 import { RedfishPower } from '../../src/manager/redfish.js';
 
 // They spend their time waiting.

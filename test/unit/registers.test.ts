@@ -1,8 +1,7 @@
 /** The checker of what clients saw of shared keys, against trying every order. */
 import t from 'tap';
 
-import { contradictions } from '../../cluster/demo/registers.js';
-import type { Operation } from '../../cluster/demo/registers.js';
+import { contradictions, type Operation } from '../../cluster/demo/registers.js';
 import { Random } from '../../src/lib/random.js';
 
 /** True if some order of the operations, each within its time, explains every read. */

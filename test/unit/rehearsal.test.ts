@@ -1,7 +1,6 @@
 /** The trial of a replica's start, and what a command makes of the findings. */
 import { chmodSync, mkdirSync, rmSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import t from 'tap';
 

@@ -4,8 +4,7 @@ import t from 'tap';
 
 import { decodeControlEntry, recordRule } from '../../src/engine/members/control-rules.js';
 import { ReplicatedValue } from '../../src/engine/members/replicated-value.js';
-import { emptyRecord } from '../../src/guest/record.js';
-import type { ClusterRecord } from '../../src/guest/record.js';
+import { type ClusterRecord, emptyRecord } from '../../src/guest/record.js';
 import { bounds } from '../../src/lib/bounds.js';
 
 const sized = (name: string): ClusterRecord => ({ ...emptyRecord, disks: [{ name, sizeMiB: 1 }] });

@@ -1,8 +1,7 @@
 /** A repository through kills, damage and a full target. long/disks/repository-life runs more seeds. */
 import { cpSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { Catalog } from '../../src/operations/archive/catalog.js';
 import { removePoints } from '../../src/operations/archive/point-commands.js';

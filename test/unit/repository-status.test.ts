@@ -3,10 +3,12 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { inheritedSchedule, keepingOf } from '../../src/api/archive/repository-state.js';
-import type { RepositoryState } from '../../src/api/archive/repository-state.js';
-import { mayServe, tenureAfter } from '../../src/guest/tenure.js';
-import type { Tenure } from '../../src/guest/tenure.js';
+import {
+  inheritedSchedule,
+  keepingOf,
+  type RepositoryState,
+} from '../../src/api/archive/repository-state.js';
+import { mayServe, type Tenure, tenureAfter } from '../../src/guest/tenure.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { pump } from '../../src/operations/archive/archive-store.js';
 import { answerRequest, repositoryStatus } from '../../src/operations/archive/repository-status.js';

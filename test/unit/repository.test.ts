@@ -14,8 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { qcow2Writer } from '../../src/adapters/archive/image-writer.js';
 import { Qcow2Builder } from '../../src/adapters/archive/qcow2-builder.js';
@@ -33,8 +32,7 @@ import type { RepositoryOrder } from '../../src/operations/archive/repository.js
 import type { Doubt } from '../../src/operations/archive/salvage.js';
 import { Verifier } from '../../src/operations/archive/verifier.js';
 import { Work } from '../../src/operations/archive/work.js';
-import { restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
-import type { RestoreParams } from '../../src/operations/create/restore.js';
+import { type RestoreParams, restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { falcon } from '../support/live-cluster.js';
 import { sshToHere } from '../support/points.js';

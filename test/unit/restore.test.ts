@@ -17,16 +17,19 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { BackupStaging } from '../../src/adapters/archive/archive-staging.js';
-import { checkDescription, formatManifest, partsOf } from '../../src/api/archive/manifest.js';
-import type { ImageFormat } from '../../src/api/archive/manifest.js';
+import {
+  checkDescription,
+  formatManifest,
+  type ImageFormat,
+  partsOf,
+} from '../../src/api/archive/manifest.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { freeTargets, readManifest, writeManifest } from '../../src/operations/archive/archive-files.js';
 import { Work } from '../../src/operations/archive/work.js';
-import { restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
-import type { RestoreParams } from '../../src/operations/create/restore.js';
+import { type RestoreParams, restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
 import { refusal } from '../support/refusal.js';

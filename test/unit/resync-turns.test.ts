@@ -12,8 +12,7 @@ import type { RankedMember } from '../../src/guest/rank.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { Ticket, TurnBoard } from '../../src/ports/turn-board.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import { noGuest } from '../../src/wire/engine-mail.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
+import { type GuestReport, noGuest } from '../../src/wire/engine-mail.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { plainPeer } from '../support/peer-facts.js';
 

@@ -3,10 +3,8 @@ import t from 'tap';
 
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { bytesOf, dueMerges, unneeded } from '../../src/operations/archive/prune-plan.js';
-import type { Layer } from '../../src/operations/archive/prune-plan.js';
-import { expired, timingAfter } from '../../src/operations/archive/retention.js';
-import type { Timed } from '../../src/operations/archive/retention.js';
+import { bytesOf, dueMerges, type Layer, unneeded } from '../../src/operations/archive/prune-plan.js';
+import { expired, type Timed, timingAfter } from '../../src/operations/archive/retention.js';
 import { RateLimit } from '../../src/operations/archive/work.js';
 
 const [hour, day] = [3_600_000, 86_400_000];

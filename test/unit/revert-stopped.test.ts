@@ -3,8 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { parseConfig } from '../../src/api/config/config.js';
@@ -18,8 +17,7 @@ import { mebibyte } from '../../src/lib/disks.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { listPoints } from '../../src/operations/archive/point-commands.js';
 import { storePoint } from '../../src/operations/archive/snapshot.js';
-import { revertVm } from '../../src/operations/revert/revert.js';
-import type { RevertParams } from '../../src/operations/revert/revert.js';
+import { type RevertParams, revertVm } from '../../src/operations/revert/revert.js';
 import { updateStandby } from '../../src/operations/revert/standby.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -9,9 +9,10 @@ import {
   durabilityVersion,
   encodeSafetyEntry,
   encodeSafetyState,
+  type SafetyEntry,
   safetyOf,
+  type SafetyState,
 } from '../../src/consensus/safety.js';
-import type { SafetyEntry, SafetyState } from '../../src/consensus/safety.js';
 
 const onDisk = safetyOf({ timing: defaultTiming, durability: 'disk' });
 const inMemory = { ...onDisk, durability: 'memory' } as const;

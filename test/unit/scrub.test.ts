@@ -16,8 +16,7 @@ import {
 import { dueForMs } from '../../src/daemon/scrub/state.js';
 import { damagedAmong } from '../../src/daemon/scrub/verdict.js';
 import { unnumbered } from '../../src/guest/generations.js';
-import { mebibyte } from '../../src/lib/disks.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';
 import { scrubText } from '../../src/operations/observe/scrub-text.js';
 import { unreadable } from '../../src/ports/scrub-files.js';
 import { temporaryDirectory } from '../support/directory.js';

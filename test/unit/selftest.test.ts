@@ -2,8 +2,7 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { SelftestAgent } from '../../src/hosts/selftest/agent.js';
 import type { Relayed } from '../../src/hosts/selftest/relay.js';

@@ -1,11 +1,8 @@
 /** Real services, well and not; a probe tells one that answers wrongly from one that does not answer. */
-import { createServer } from 'node:net';
-import type { AddressInfo, Server, Socket } from 'node:net';
-import t from 'tap';
-import type { Test } from 'tap';
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
+import t, { type Test } from 'tap';
 
-import { probe } from '../../src/adapters/host/service-probe.js';
-import type { ServiceProbeOptions } from '../../src/adapters/host/service-probe.js';
+import { probe, type ServiceProbeOptions } from '../../src/adapters/host/service-probe.js';
 import { testJob } from '../support/jobs.js';
 
 async function serve(t: Test, reply: ((question: string) => string) | null): Promise<number> {

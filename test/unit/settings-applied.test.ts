@@ -7,10 +7,8 @@ import t from 'tap';
 import { z } from 'zod';
 
 import type { NativeReplica } from '../../src/adapters/addon/native.js';
-import { commandOf } from '../../src/adapters/qemu/qemu-process.js';
-import type { QemuOptions } from '../../src/adapters/qemu/qemu-process.js';
-import { configSchema, parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { commandOf, type QemuOptions } from '../../src/adapters/qemu/qemu-process.js';
+import { type ClusterConfig, configSchema, parseConfig } from '../../src/api/config/config.js';
 import { describeIgnored, refuseIgnored, valueAt } from '../../src/api/config/ignored-settings.js';
 import { membershipOf } from '../../src/api/config/membership.js';
 import { metricsEndpoint } from '../../src/api/config/metrics-config.js';
@@ -29,8 +27,7 @@ import { mediaOf } from '../../src/lib/hardware.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { pathsBetween } from '../../src/paths/pairs.js';
 import { temporaryDirectory } from '../support/directory.js';
-import { changed, leavesOf, machinesIn, otherValues } from '../support/settings.js';
-import type { Schema } from '../support/settings.js';
+import { changed, leavesOf, machinesIn, otherValues, type Schema } from '../support/settings.js';
 
 const directory = temporaryDirectory(t);
 const machines = machinesIn(directory);

@@ -5,19 +5,32 @@ import t from 'tap';
 
 import { requireNewDevices } from '../../src/adapters/new-devices.js';
 import { loadConfig, writeConfig } from '../../src/api/directory/cluster.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import { newDevicesOf } from '../../src/api/directory/next-shape.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
-import { followsOrder, judgeOffer, orderBeforeBoot, orderOf, pendingShape } from '../../src/guest/shape.js';
-import type { Shape, ShapeOrder } from '../../src/guest/shape.js';
+import {
+  followsOrder,
+  judgeOffer,
+  orderBeforeBoot,
+  orderOf,
+  pendingShape,
+  type Shape,
+  type ShapeOrder,
+} from '../../src/guest/shape.js';
 import { openCluster } from '../../src/hosts/open-cluster.js';
 import { slotsOf } from '../../src/lib/hardware.js';
 import { reshapeVm } from '../../src/operations/hardware/reshape.js';
-import { addDisk, addNic, removeNic, setResources } from '../../src/operations/hardware/shape-edits.js';
-import type { NewDisk, NewNic, ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import {
+  addDisk,
+  addNic,
+  type NewDisk,
+  type NewNic,
+  removeNic,
+  setResources,
+  type ShapeEdit,
+} from '../../src/operations/hardware/shape-edits.js';
 import { pinSlots } from '../../src/operations/hardware/shape-sync.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';

@@ -3,8 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { HostWatch } from '../../src/adapters/host/host-watch.js';
 import { callDaemon } from '../../src/api/admin/client.js';
@@ -12,8 +11,7 @@ import type { EventRecord } from '../../src/api/admin/events.js';
 import { startAdminServer } from '../../src/api/admin/server.js';
 import { Notifier } from '../../src/daemon/observe/notifier.js';
 import type { Observation } from '../../src/guard/types.js';
-import { dueAt } from '../../src/guest/schedule.js';
-import type { ArchiveRun, Schedule } from '../../src/guest/schedule.js';
+import { type ArchiveRun, dueAt, type Schedule } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { runProgram } from '../../src/lib/job-program.js';
 import { commandLine, readPidFile } from '../../src/lib/processes.js';

@@ -5,10 +5,8 @@ import { SetEntries } from '../../src/backups/set-entries.js';
 import type { BackupsEffect, BackupsFacts, CommittedSet } from '../../src/backups/types.js';
 import { RoundTrip } from '../../src/consensus/round-trip.js';
 import type { Event } from '../../src/consensus/types.js';
-import { Effects } from '../../src/engine/effects.js';
-import type { EffectsPorts } from '../../src/engine/effects.js';
-import { StorageLatency } from '../../src/engine/members/storage-latency.js';
-import type { StorageLatencyPorts } from '../../src/engine/members/storage-latency.js';
+import { Effects, type EffectsPorts } from '../../src/engine/effects.js';
+import { StorageLatency, type StorageLatencyPorts } from '../../src/engine/members/storage-latency.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { slowdownTexts } from '../../src/operations/observe/slowdown-text.js';
 

@@ -2,16 +2,13 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { AddressInfo } from 'node:net';
+import { type AddressInfo, createServer } from 'node:net';
 import { dirname, join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { dialSnapshotLink, isSnapshotLink } from '../../src/adapters/control/snapshot-link.js';
 import { snapshotsIn } from '../../src/api/archive/snapshot-paths.js';
-import { SnapshotExchange } from '../../src/daemon/archive/snapshot-exchange.js';
-import type { ExchangePorts } from '../../src/daemon/archive/snapshot-exchange.js';
+import { type ExchangePorts, SnapshotExchange } from '../../src/daemon/archive/snapshot-exchange.js';
 import type { DiskHistory } from '../../src/guest/disk-changes.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
@@ -21,8 +18,13 @@ import { Catalog } from '../../src/operations/archive/catalog.js';
 import { removeAt, verifyAt } from '../../src/operations/archive/point-commands.js';
 import { copyPoint } from '../../src/operations/archive/point-copy.js';
 import { isRepository } from '../../src/operations/archive/repository-directory.js';
-import { readStores, storeAt, syncStores } from '../../src/operations/archive/snapshot-sync.js';
-import type { Store, Stores } from '../../src/operations/archive/snapshot-sync.js';
+import {
+  readStores,
+  type Store,
+  storeAt,
+  type Stores,
+  syncStores,
+} from '../../src/operations/archive/snapshot-sync.js';
 import { Work } from '../../src/operations/archive/work.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { shows } from '../support/points.js';

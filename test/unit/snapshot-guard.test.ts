@@ -1,11 +1,9 @@
 /** The daemon ends a snapshot that would harm the VM, without help from the backup's process. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { SnapshotFiles } from '../../src/adapters/archive/snapshot-files.js';
 import { SnapshotGuard } from '../../src/adapters/archive/snapshot-guard.js';

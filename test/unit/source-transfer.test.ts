@@ -11,9 +11,8 @@ import type { GuestRunner } from '../../src/ports/guest.js';
 import type { PeerFacts } from '../../src/backups/types.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import type { SessionMessage } from '../../src/wire/session-mail.js';
 import { sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
-import { encodeSessionMail } from '../../src/wire/session-mail.js';
+import { encodeSessionMail, type SessionMessage } from '../../src/wire/session-mail.js';
 import { reasonOf } from '../../src/backups/session-queue.js';
 import { noStream, plainPeer } from '../support/peer-facts.js';
 

@@ -7,8 +7,7 @@ import t from 'tap';
 
 import { SpanningTree } from '../../src/adapters/host/spanning-tree.js';
 import type { StatusRow } from '../../src/api/admin/status.js';
-import { Readiness, unprobed } from '../../src/engine/vm/readiness.js';
-import type { ReadinessPorts } from '../../src/engine/vm/readiness.js';
+import { Readiness, type ReadinessPorts, unprobed } from '../../src/engine/vm/readiness.js';
 import type { Survey } from '../../src/engine/vm/roster.js';
 import { BridgeWait } from '../../src/operations/lifecycle/bridge-wait.js';
 import type { PlaneProgress } from '../../src/ports/data-plane.js';

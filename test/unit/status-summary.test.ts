@@ -3,8 +3,7 @@ import t from 'tap';
 
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { statusSummary } from '../../src/cli/status-summary.js';
-import { rowsOf, threeHosts } from '../support/verdicts.js';
-import type { Situation } from '../support/verdicts.js';
+import { rowsOf, type Situation, threeHosts } from '../support/verdicts.js';
 
 const idle = { hardware: null, heardInsteadBy: [], healsWaiting: [], sync: { active: null } };
 

@@ -4,12 +4,10 @@ import t from 'tap';
 import { ProtectionWatch } from '../../src/guest/announcements.js';
 import type { DiskOrigin } from '../../src/guest/disk-origin.js';
 import { protection } from '../../src/guest/protection.js';
-import { failoverRank } from '../../src/guest/rank.js';
-import type { MemberFacts } from '../../src/guest/rank.js';
+import { failoverRank, type MemberFacts } from '../../src/guest/rank.js';
 import type { GuestState } from '../../src/guest/state.js';
 import { decideSuccession } from '../../src/guest/succession.js';
-import { noGuest } from '../../src/wire/engine-mail.js';
-import type { GuestReport } from '../../src/wire/engine-mail.js';
+import { type GuestReport, noGuest } from '../../src/wire/engine-mail.js';
 
 type Member = Partial<MemberFacts>;
 const reports = (more: Partial<GuestReport>): Member => ({

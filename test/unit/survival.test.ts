@@ -5,8 +5,7 @@ import { verdictOf } from '../../src/api/admin/protection.js';
 import type { AwaitedMember } from '../../src/api/admin/status.js';
 import { bootWaitLines } from '../../src/operations/observe/wait-reasons.js';
 import { speaksForAll, stateOf } from '../../src/manager/member-state.js';
-import { rowsOf } from '../support/verdicts.js';
-import type { Situation } from '../support/verdicts.js';
+import { rowsOf, type Situation } from '../support/verdicts.js';
 
 const spare: Situation = { standings: { h3: 'out-of-sync' } };
 const alone: Situation = { tolerated: 0, standings: { h2: 'out-of-sync', h3: 'out-of-sync' } };

@@ -1,16 +1,14 @@
 /** Merging and following the journals of replicas. */
 import t from 'tap';
 
-import { eventsFrom } from '../../src/api/admin/events.js';
-import type { EventRecord } from '../../src/api/admin/events.js';
+import { type EventRecord, eventsFrom } from '../../src/api/admin/events.js';
 import { eventTable } from '../../src/cli/event-printer.js';
 import { parseSince } from '../../src/cli/since.js';
 import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
-import { fleetTimeline, vmTimeline } from '../../src/operations/observe/timeline.js';
-import type { Timeline } from '../../src/operations/observe/timeline.js';
+import { fleetTimeline, type Timeline, vmTimeline } from '../../src/operations/observe/timeline.js';
 import { threeHosts } from '../support/verdicts.js';
 
 const everything = { node: null, since: null };

@@ -7,8 +7,7 @@ import t from 'tap';
 import { firstDifference } from '../../src/adapters/control/hello.js';
 import { loadConfig, nodePaths, writeConfig } from '../../src/api/directory/cluster.js';
 import { changesOf } from '../../src/api/config/config-changes.js';
-import { parseConfig } from '../../src/api/config/config.js';
-import type { ClusterConfig } from '../../src/api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js';
 import {
   boundsOf,
   timeoutNames,

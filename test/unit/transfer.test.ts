@@ -13,10 +13,14 @@ import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type { SessionEffect, SourceEvent, TargetEvent, TransferRecord } from '../../src/transfer/types.js';
-import type { SessionMessage } from '../../src/wire/session-mail.js';
-import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
-import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
-import { decodeSessionMail, encodeSessionMail } from '../../src/wire/session-mail.js';
+import {
+  decodeTransfer,
+  encodeTransfer,
+  sessionId,
+  type SessionId,
+  type TransferMessage,
+} from '../../src/wire/transfer-messages.js';
+import { decodeSessionMail, encodeSessionMail, type SessionMessage } from '../../src/wire/session-mail.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 

@@ -4,8 +4,7 @@ import t from 'tap';
 import type { EventRecord } from '../../src/api/admin/events.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { Timeline, TimelinePage } from '../../src/operations/observe/timeline.js';
-import { LatencySeries } from '../../src/ui/latency-series.js';
-import type { LatencySample } from '../../src/ui/latency-series.js';
+import { type LatencySample, LatencySeries } from '../../src/ui/latency-series.js';
 import { RecentEvents } from '../../src/ui/recent-events.js';
 
 function sample(view: number, count: number, sumMs = count): LatencySample {

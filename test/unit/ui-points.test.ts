@@ -3,8 +3,7 @@ import t from 'tap';
 
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
-import { RecentPoints } from '../../src/ui/recent-points.js';
-import type { PointListing } from '../../src/ui/recent-points.js';
+import { type PointListing, RecentPoints } from '../../src/ui/recent-points.js';
 import { never } from '../support/jobs.js';
 
 void t.test('requests share a listing, and none waits for one that hangs', async (t) => {

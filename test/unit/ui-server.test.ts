@@ -1,8 +1,7 @@
 /** The HTTP server of `falcon ui` over a fake backend: its guards, its errors, and its OpenAPI description. */
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { request } from 'node:http';
-import type { IncomingHttpHeaders, IncomingMessage, OutgoingHttpHeaders } from 'node:http';
+import { type IncomingHttpHeaders, type IncomingMessage, type OutgoingHttpHeaders, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { format, resolveConfig } from 'prettier';
@@ -12,8 +11,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { routes } from '../../src/ui/routes.js';
-import { startUiServer } from '../../src/ui/server.js';
-import type { UiServer } from '../../src/ui/server.js';
+import { startUiServer, type UiServer } from '../../src/ui/server.js';
 import { codeOfAnswer } from '../support/error-code.js';
 import { callApi, FakeVm, serveFakes } from '../support/ui.js';
 

@@ -5,8 +5,7 @@ import t from 'tap';
 
 import type { GuestUsage } from '../../src/lib/guest-usage.js';
 import { listIsoImages } from '../../src/ui/iso-images.js';
-import { vm as vmSchema } from '../../src/ui/schemas.js';
-import type { VmView } from '../../src/ui/schemas.js';
+import { vm as vmSchema, type VmView } from '../../src/ui/schemas.js';
 import { UsageSeries } from '../../src/ui/usage-series.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { scenes, viewOf } from '../support/ui-states.js';

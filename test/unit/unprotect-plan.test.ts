@@ -13,13 +13,17 @@ import { qemuVmOf, shapeOf } from '../../src/api/directory/vm-shape.js';
 import { leftoversOf } from '../../src/hosts/leftovers.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { withSparePorts } from '../../src/lib/hardware.js';
-import { addDisk, addNic, removeNic, setResources } from '../../src/operations/hardware/shape-edits.js';
-import type { ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import {
+  addDisk,
+  addNic,
+  removeNic,
+  setResources,
+  type ShapeEdit,
+} from '../../src/operations/hardware/shape-edits.js';
 import { definitionOf } from '../../src/operations/libvirt/definition.js';
 import { fitMachineType } from '../../src/operations/libvirt/host-machine.js';
 import { describeLeftovers } from '../../src/operations/libvirt/leftovers.js';
-import { bridgesOf, pendingBootOf } from '../../src/operations/libvirt/pending-shape.js';
-import type { PendingBoot } from '../../src/operations/libvirt/pending-shape.js';
+import { bridgesOf, type PendingBoot, pendingBootOf } from '../../src/operations/libvirt/pending-shape.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { changed, machinesIn } from '../support/settings.js';
 

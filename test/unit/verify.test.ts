@@ -16,11 +16,9 @@ import type {
   VerifyFindings,
   VerifyRecord,
 } from '../../src/transfer/types.js';
-import type { SessionMessage } from '../../src/wire/session-mail.js';
-import { sessionId } from '../../src/wire/transfer-messages.js';
-import type { SessionId } from '../../src/wire/transfer-messages.js';
+import { sessionId, type SessionId } from '../../src/wire/transfer-messages.js';
 import { decodeVerifyReport } from '../../src/wire/verify-report.js';
-import { decodeSessionMail, encodeSessionMail } from '../../src/wire/session-mail.js';
+import { decodeSessionMail, encodeSessionMail, type SessionMessage } from '../../src/wire/session-mail.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 

@@ -2,14 +2,11 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { HostVolumes } from '../../src/adapters/disks/volume-probe.js';
-import type { Volumes } from '../../src/adapters/disks/volume-probe.js';
+import { HostVolumes, type Volumes } from '../../src/adapters/disks/volume-probe.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { mebibyte } from '../../src/lib/disks.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { fillUp, ownMemoryFileSystem } from '../support/memory-file-system.js';

@@ -1,6 +1,5 @@
 /** `falcon up` and the commands that restart or add a member outlast the initial sync of a large VM. */
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { parseConfig } from '../../src/api/config/config.js';

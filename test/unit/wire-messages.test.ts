@@ -2,8 +2,13 @@
 import { Packr } from 'msgpackr';
 import t from 'tap';
 import { Random } from '../../src/lib/random.js';
-import { decodeMessage, encodeMessage, maxMessageBytes, maxTableRows } from '../../src/wire/messages.js';
-import type { Message } from '../../src/wire/messages.js';
+import {
+  decodeMessage,
+  encodeMessage,
+  maxMessageBytes,
+  maxTableRows,
+  type Message,
+} from '../../src/wire/messages.js';
 
 const big = Number.MAX_SAFE_INTEGER;
 const tail = {

@@ -1,8 +1,7 @@
 /** Implements the data plane port with the addon. It only converts units and names. */
 import type { NodeId } from '../../consensus/types.js';
 import type { OutputApplication } from '../../wire/output-check.js';
-import { noBase } from '../../wire/view-table.js';
-import type { LogBase } from '../../wire/view-table.js';
+import { type LogBase, noBase } from '../../wire/view-table.js';
 import { assert } from '../../lib/assert.js';
 import { decodeVerifyReport } from '../../wire/verify-report.js';
 import type {

@@ -2,8 +2,7 @@
 import { parentPort, workerData } from 'node:worker_threads';
 
 import { bounds } from '../../lib/bounds.js';
-import { loadNative } from './native.js';
-import type { NativeVerbsOptions } from './native.js';
+import { loadNative, type NativeVerbsOptions } from './native.js';
 import { testWrites } from './rdma-writes.js';
 
 export interface RdmaTestSetting {

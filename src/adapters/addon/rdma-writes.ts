@@ -3,8 +3,7 @@ import { randomBytes } from 'node:crypto';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { withNativeErrors } from './native.js';
-import type { NativeRdmaProbe } from './native.js';
+import { type NativeRdmaProbe, withNativeErrors } from './native.js';
 
 /** One large write, as of a resync, and then the log's records. Blocks. Errors: FABRIC_CORRUPT, FABRIC_DOWN, FABRIC_REGION. */
 export function testWrites(probe: NativeRdmaProbe, peer: number): void {

@@ -5,19 +5,15 @@
  * The guest's QEMU never touches the target. Each checkpoint drains all of QEMU's I/O, so a block job with a slow target would stall the VM.
  */
 import { statSync } from 'node:fs';
-import { open } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { type FileHandle, open } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 
-import type { Range } from './archive-filter.js';
 import { asArchiveError } from './disk-archive.js';
-import { clusterBytes } from './archive-filter.js';
-import { ArchiveSnapshot, mapImage } from './archive-snapshot.js';
-import type { ArchiveSource, WhileStill } from './archive-snapshot.js';
+import { clusterBytes, type Range } from './archive-filter.js';
+import { ArchiveSnapshot, type ArchiveSource, mapImage, type WhileStill } from './archive-snapshot.js';
 import { BackupSender } from './archive-stream.js';
 import type { ChunkDigests } from './delta-reference.js';
-import { divide } from './ranges.js';
-import type { Division } from './ranges.js';
+import { divide, type Division } from './ranges.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';

@@ -25,11 +25,13 @@ import {
   clusterBytes,
   detachFilter,
   filterCounts,
+  type FilteredDisk,
   findDisks,
+  type GuestDisk,
+  type Range,
   releaseRange,
   removeFilters,
 } from './archive-filter.js';
-import type { FilteredDisk, GuestDisk, Range } from './archive-filter.js';
 import { BackupTool, serveImage } from './archive-tool.js';
 import { SnapshotFiles } from './snapshot-files.js';
 import { QmpClient } from '../qemu/qmp.js';

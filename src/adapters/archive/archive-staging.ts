@@ -17,8 +17,7 @@ import { basename, dirname, join } from 'node:path';
 import { errnoOf, FalconError } from '../../lib/errors.js';
 import { forceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
 import { requirePrivate, squashedOwner } from '../../lib/private.js';
-import { takeLock } from '../lock.js';
-import type { Lock } from '../lock.js';
+import { type Lock, takeLock } from '../lock.js';
 
 const prefix = '.falcon-partial-';
 /** The targets' names, each followed by a NUL. It is written when all images are complete. */

@@ -1,6 +1,5 @@
 /** qemu-img and qemu-nbd as child processes of a backup. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';

@@ -3,11 +3,9 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { ArchiveSnapshot } from './archive-snapshot.js';
-import type { ArchiveSource } from './archive-snapshot.js';
+import { ArchiveSnapshot, type ArchiveSource } from './archive-snapshot.js';
 import { SnapshotFiles } from './snapshot-files.js';
-import { takeLock } from '../lock.js';
-import type { Lock } from '../lock.js';
+import { type Lock, takeLock } from '../lock.js';
 
 /** null: another backup reads this replica. */
 export function lockArchive({ directory }: ArchiveSource): Lock | null {

@@ -1,14 +1,12 @@
 /** An image that a private qemu-nbd serves, and the part of the NBD protocol that uses it one request at a time. */
 import { once } from 'node:events';
 import { mkdtempDisposableSync } from 'node:fs';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 
 import { ByteReader } from '../../lib/byte-reader.js';
 import { FalconError } from '../../lib/errors.js';
-import { serveImage } from './archive-tool.js';
-import type { BackupTool } from './archive-tool.js';
+import { type BackupTool, serveImage } from './archive-tool.js';
 
 const commands = { read: 0, write: 1, disconnect: 2, flush: 3, writeZeroes: 6 } as const;
 const errnoNames: Readonly<Record<number, string>> = { 5: 'an I/O error', 28: 'no space left' };

@@ -3,8 +3,7 @@ import { closeSync, openSync, writeSync } from 'node:fs';
 
 import { assert } from '../../lib/assert.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
-import { entryFlags, field, qcow2, sectorCountShift, tableCount } from './qcow2-layer.js';
-import type { Geometry } from './qcow2-layer.js';
+import { entryFlags, field, type Geometry, qcow2, sectorCountShift, tableCount } from './qcow2-layer.js';
 
 const refcount = { order: 4, bytes: 2 } as const;
 const backingFormatExtension = 0xe2792aca;

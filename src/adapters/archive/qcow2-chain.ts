@@ -5,10 +5,8 @@
  */
 import { sectorBytes } from '../../lib/file-kinds.js';
 import type { Range } from './archive-filter.js';
-import { Qcow2Builder } from './qcow2-builder.js';
-import type { Layout } from './qcow2-builder.js';
-import { field, qcow2, tableCount } from './qcow2-layer.js';
-import type { Cluster, Geometry, Qcow2Layer } from './qcow2-layer.js';
+import { type Layout, Qcow2Builder } from './qcow2-builder.js';
+import { type Cluster, field, type Geometry, qcow2, type Qcow2Layer, tableCount } from './qcow2-layer.js';
 
 /** Called after so many bytes were read. May wait, or throw to abort. */
 export type Advance = (bytes: number) => Promise<void>;

@@ -4,8 +4,7 @@ import { basename, dirname, join } from 'node:path';
 import { FalconError } from '../../lib/errors.js';
 import type { Range } from './archive-filter.js';
 import { appendRange } from './qcow2-chain.js';
-import { backingOf, qcow2, Qcow2Layer } from './qcow2-layer.js';
-import type { Cluster } from './qcow2-layer.js';
+import { backingOf, type Cluster, qcow2, Qcow2Layer } from './qcow2-layer.js';
 import { chunksOf } from './ranges.js';
 
 /** Checks the file of an image around each read. Both methods throw if it is damaged. */

@@ -17,27 +17,46 @@
  */
 import { createHash, randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
-import { createServer } from 'node:tls';
-import type { Server as TlsServer, TLSSocket } from 'node:tls';
+import { createServer, type Server as TlsServer, type TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import { rangeText } from '../../lib/formats.js';
-import { addressesOf } from '../../paths/pairs.js';
-import type { Path } from '../../paths/pairs.js';
+import { addressesOf, type Path } from '../../paths/pairs.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import { compareVersions, firstVersion } from '../../wire/membership.js';
-import { noRefusals } from './bootstrap-types.js';
-import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
+import {
+  type BootstrapMember,
+  type BootstrapOptions,
+  noRefusals,
+  type Refusal,
+  type RefusalCode,
+  type Refusals,
+} from './bootstrap-types.js';
 import { framed, FrameReader } from './frames.js';
-import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';
-import type { ForeignHello, Hello, Terms } from './hello.js';
+import {
+  connectionBytes,
+  encodeHello,
+  firstDifference,
+  type ForeignHello,
+  type Hello,
+  nonceBytes,
+  parseHello,
+  type Terms,
+} from './hello.js';
 import { connectionIn, MemberPort } from './member-port.js';
 import { Routes } from './routes.js';
 import { isSnapshotLink } from './snapshot-link.js';
 import { Strangers } from './strangers.js';
-import { bootstrapIdentity, dialTls, isTlsError, memberTagIn, probeSuffix, tlsOptions } from './tls.js';
-import type { Destination } from './tls.js';
+import {
+  bootstrapIdentity,
+  type Destination,
+  dialTls,
+  isTlsError,
+  memberTagIn,
+  probeSuffix,
+  tlsOptions,
+} from './tls.js';
 
 export { bootstrapIdentity, noRefusals };
 export type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals };

@@ -8,8 +8,7 @@ import { bounds } from '../../lib/bounds.js';
 import type { ShownGuest } from '../../ports/guest.js';
 import { fieldsOf, isCount } from '../../wire/unpacked.js';
 import { framed } from './frames.js';
-import { bootstrapIdentity, dialTls, probeSuffix } from './tls.js';
-import type { Destination } from './tls.js';
+import { bootstrapIdentity, type Destination, dialTls, probeSuffix } from './tls.js';
 
 export interface GuestSignal extends ShownGuest {
   /** The sender's id, name and incarnation. A host that was removed or replaced is ignored. */

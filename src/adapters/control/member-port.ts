@@ -2,8 +2,7 @@
  * A member's one TCP port, on each of its addresses. The first bytes of a connection determine whether it is
  * for the bootstrap or for the `tcp` fabric.
  */
-import { createServer } from 'node:net';
-import type { Server, Socket } from 'node:net';
+import { createServer, type Server, type Socket } from 'node:net';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';

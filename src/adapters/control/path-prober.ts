@@ -2,11 +2,9 @@
 import type { TLSSocket } from 'node:tls';
 
 import { tenths } from '../../lib/units.js';
-import { PathChoice } from '../../paths/choice.js';
-import type { PathSteps } from '../../paths/choice.js';
+import { PathChoice, type PathSteps } from '../../paths/choice.js';
 import type { Path } from '../../paths/pairs.js';
-import { isReply, readFromPath, sendOnPath } from './probe-messages.js';
-import type { ProbedPath } from './probe-messages.js';
+import { isReply, type ProbedPath, readFromPath, sendOnPath } from './probe-messages.js';
 
 export interface ProberPorts {
   dial(path: Path): TLSSocket;

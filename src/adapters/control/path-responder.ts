@@ -3,10 +3,8 @@ import type { TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
 import { reversed } from '../../paths/pairs.js';
-import { isGuestSignal } from './guest-signal.js';
-import type { GuestSignal } from './guest-signal.js';
-import { isProbe, readFromPath, sendOnPath } from './probe-messages.js';
-import type { Probe, ProbedPath } from './probe-messages.js';
+import { type GuestSignal, isGuestSignal } from './guest-signal.js';
+import { isProbe, type Probe, type ProbedPath, readFromPath, sendOnPath } from './probe-messages.js';
 
 export interface ResponderPorts {
   rerouting(peer: number): void;

@@ -3,8 +3,7 @@ import type { TLSSocket } from 'node:tls';
 
 import { pack } from 'msgpackr';
 
-import { pathStates } from '../../paths/pairs.js';
-import type { PathStatus } from '../../paths/pairs.js';
+import { pathStates, type PathStatus } from '../../paths/pairs.js';
 import { fieldsOf, isCount, unpacked } from '../../wire/unpacked.js';
 import { framed, FrameReader } from './frames.js';
 

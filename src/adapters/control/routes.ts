@@ -1,8 +1,7 @@
 /** The path and the fabric that this member uses to each other one. Safety does not depend on either. */
 import type { TLSSocket } from 'node:tls';
 
-import { isSamePath, pathsBetween, reversed } from '../../paths/pairs.js';
-import type { Path, PathStatus } from '../../paths/pairs.js';
+import { isSamePath, type Path, pathsBetween, type PathStatus, reversed } from '../../paths/pairs.js';
 import type { BootstrapMember, BootstrapOptions, Route } from './bootstrap-types.js';
 import type { Hello, RouteOffer } from './hello.js';
 import { PathProber } from './path-prober.js';

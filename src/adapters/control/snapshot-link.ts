@@ -4,13 +4,11 @@
  */
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
-import { createServer } from 'node:tls';
-import type { TLSSocket } from 'node:tls';
+import { createServer, type TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { bootstrapIdentity, dialTls, probeSuffix, tlsOptions } from './tls.js';
-import type { Destination } from './tls.js';
+import { bootstrapIdentity, type Destination, dialTls, probeSuffix, tlsOptions } from './tls.js';
 
 /** Its ALPN name. An earlier release ignores that, takes the connection for a probe, and closes it without a warning. */
 const protocol = 'falcon-snapshots-1';

@@ -1,8 +1,7 @@
 /** TLS between members, keyed by the cluster's secret. */
 import { constants, createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { connect } from 'node:net';
-import { connect as tlsConnect } from 'node:tls';
-import type { TLSSocket } from 'node:tls';
+import { connect as tlsConnect, type TLSSocket } from 'node:tls';
 
 import { errnoOf } from '../../lib/errors.js';
 

@@ -14,17 +14,14 @@ import { pack, unpack } from 'msgpackr';
 
 import { unnumbered } from '../../guest/generations.js';
 import { bounds } from '../../lib/bounds.js';
-import { mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
 import { forceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import type { CrashRecord, IntentFiles } from '../../ports/disk-notes.js';
-import { isDiskHistory } from '../../wire/disk-history.js';
-import type { DiskHistory, ExtentRun, StampRun } from '../../wire/disk-history.js';
+import { type DiskHistory, type ExtentRun, isDiskHistory, type StampRun } from '../../wire/disk-history.js';
 import type { JournalRecord } from './disk-journal.js';
-import { changeSince, firstExtentOf, sampleExtents } from './fingerprint.js';
-import type { LastWrites, Sample } from './fingerprint.js';
+import { changeSince, firstExtentOf, type LastWrites, type Sample, sampleExtents } from './fingerprint.js';
 import { intendedSince, intentsOf, resetIntents } from './write-intents.js';
 
 export const crashRecordName = 'disk-history';

@@ -5,11 +5,9 @@
 import { existsSync, ftruncateSync, mkdirSync, readSync, statSync, truncateSync, utimesSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { decideDisruption } from '../../guest/disruptions.js';
-import type { RecordDisruption } from '../../guest/disruptions.js';
+import { decideDisruption, type RecordDisruption } from '../../guest/disruptions.js';
 import { bounds } from '../../lib/bounds.js';
-import { diskContents, mebibyte, uefiVariablesName } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { diskContents, type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
 import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
@@ -17,13 +15,16 @@ import { openFile } from '../../lib/open-file.js';
 import type { DiskNote, DiskNotes, FileState, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
-import { backgroundRecordWrites, CrashRecordFile } from './crash-record.js';
-import type { RecordWrites } from './crash-record.js';
+import { backgroundRecordWrites, CrashRecordFile, type RecordWrites } from './crash-record.js';
 import { DiskIdentity } from './disk-identity.js';
-import { readJournal, removeJournal, removeJournalAsync, replayWrites } from './disk-journal.js';
-import type { JournalRecord } from './disk-journal.js';
-import { isEdited } from './fingerprint.js';
-import type { OrphanWrites } from './fingerprint.js';
+import {
+  type JournalRecord,
+  readJournal,
+  removeJournal,
+  removeJournalAsync,
+  replayWrites,
+} from './disk-journal.js';
+import { isEdited, type OrphanWrites } from './fingerprint.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 import { finishUpdate, removeUpdate } from './redo-log.js';

@@ -12,26 +12,26 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
 import { withAddedDisks } from '../../guest/generations.js';
-import { mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { forceFile, readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import type { DiskNote, GuestWrites } from '../../ports/disk-notes.js';
-import { isDiskHistory } from '../../wire/disk-history.js';
-import type { DiskHistory } from '../../wire/disk-history.js';
+import { type DiskHistory, isDiskHistory } from '../../wire/disk-history.js';
 import {
   changeSince,
   DeviceSampler,
   digestOfNewest,
   fileId,
+  type Fingerprint,
+  type ImageChange,
   isFingerprint,
   isSameId,
   isUntouched,
+  type LastWrites,
   takeFingerprint,
   withImage,
   withPresentTime,
 } from './fingerprint.js';
-import type { Fingerprint, ImageChange, LastWrites } from './fingerprint.js';
 
 interface Seal {
   /** Of the note. A release that knows no seals changes the note, and so voids this one. */

@@ -8,16 +8,14 @@ import { dirname } from 'node:path';
 import { isDiskHistory, resizedHistory, unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskLayout } from '../../guest/record.js';
 import { bounds } from '../../lib/bounds.js';
-import { mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
 import { formatBytes } from '../../lib/units.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { sizeObjection } from '../new-devices.js';
 import { DiskNoteFile, readNote, requireSize, requireStorage } from './disk-files.js';
-import { replayWrites } from './disk-journal.js';
-import type { PageWrite } from './disk-journal.js';
+import { type PageWrite, replayWrites } from './disk-journal.js';
 import { withImage } from './fingerprint.js';
 import {
   appendWrites,

@@ -6,14 +6,11 @@
  * what the guest has written last. A device that was rolled back to a snapshot lacks the newest of those.
  */
 import { createHash, subtle } from 'node:crypto';
-import { closeSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
-import type { BigIntStats } from 'node:fs';
-import { open, stat } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { type BigIntStats, closeSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
+import { type FileHandle, open, stat } from 'node:fs/promises';
 
 import { bounds } from '../../lib/bounds.js';
-import { mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import type { FileState } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';

@@ -23,15 +23,12 @@ import {
 import { dirname, join } from 'node:path';
 
 import type { DiskLayout } from '../../guest/record.js';
-import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import { readRecord, replaceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
 import { openFile } from '../../lib/open-file.js';
-import { isDiskHistory } from '../../wire/disk-history.js';
-import type { DiskHistory } from '../../wire/disk-history.js';
+import { type DiskHistory, isDiskHistory } from '../../wire/disk-history.js';
 import { DiskIdentity } from './disk-identity.js';
-import { replayWrites } from './disk-journal.js';
-import type { PageWrite } from './disk-journal.js';
+import { type PageWrite, replayWrites } from './disk-journal.js';
 import { fileId, isSameId, takeFingerprint, withImage } from './fingerprint.js';
 
 interface UpdateRecord {

@@ -1,8 +1,7 @@
 /** Proves that volumes complete requests and have room, off the event loop. */
 import { randomBytes } from 'node:crypto';
 import { constants, existsSync, realpathSync, statSync } from 'node:fs';
-import { open, statfs, unlink } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { type FileHandle, open, statfs, unlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';

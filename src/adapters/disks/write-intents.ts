@@ -1,8 +1,7 @@
 /** Creates and reads the write-intent files of disks. native/vm/rings/intent_layout.h defines them; QEMU and the data plane write them. */
 import { readFileSync, statSync } from 'node:fs';
 
-import { mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { replaceFile, writeForced } from '../../lib/forced-file.js';
 import type { ExtentRun } from '../../wire/disk-history.js';
 

@@ -5,8 +5,17 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 
-import { parsePort, rangeText, vlanBridgeOf, vlanRemedy, vlansIn, whyNoPort } from '../../lib/bridge-port.js';
-import type { Bridge, BridgePort, JoinedTap } from '../../lib/bridge-port.js';
+import {
+  type Bridge,
+  type BridgePort,
+  type JoinedTap,
+  parsePort,
+  rangeText,
+  vlanBridgeOf,
+  vlanRemedy,
+  vlansIn,
+  whyNoPort,
+} from '../../lib/bridge-port.js';
 import { asFalconError, errnoOf, FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
 import { innerPorts, SpanningTree } from './spanning-tree.js';

@@ -8,8 +8,7 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import { makePrivate } from '../../lib/private.js';
-import { ticketKinds } from '../../ports/turn-board.js';
-import type { Ticket, TurnBoard } from '../../ports/turn-board.js';
+import { type Ticket, ticketKinds, type TurnBoard } from '../../ports/turn-board.js';
 import { hostPath } from './host-directory.js';
 
 export interface TurnFilesOptions {

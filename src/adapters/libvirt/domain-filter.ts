@@ -3,10 +3,8 @@
  * it describes the guest alone, or if this host's own definition of the domain has the same in the same place.
  */
 import { bounds } from '../../lib/bounds.js';
-import { childrenOf, DomainXml } from './domain-xml.js';
-import type { Element, Tag } from './domain-xml.js';
-import { guestSettings } from './guest-settings.js';
-import type { Rule, Value } from './guest-settings.js';
+import { childrenOf, DomainXml, type Element, type Tag } from './domain-xml.js';
+import { guestSettings, type Rule, type Value } from './guest-settings.js';
 
 export interface FilteredDomain {
   readonly xml: DomainXml;

@@ -7,8 +7,7 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { lchownSync, lstatSync, rmSync } from 'node:fs';
-import { connect, createServer } from 'node:net';
-import type { Server, Socket } from 'node:net';
+import { connect, createServer, type Server, type Socket } from 'node:net';
 import { dirname } from 'node:path';
 
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';

@@ -1,8 +1,7 @@
 /** Edits a domain's XML. Whatever is not edited stays as libvirt wrote it. */
 import { dirname } from 'node:path';
 
-import { onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
-import type { Document, Element } from '@xmldom/xmldom';
+import { type Document, type Element, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 
 import { bounds } from '../../lib/bounds.js';
 import { parsePort, portText, vlansIn } from '../../lib/bridge-port.js';

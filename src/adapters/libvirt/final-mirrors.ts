@@ -9,10 +9,8 @@ import type { ChildProcess } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
 import { FalconError } from '../../lib/errors.js';
-import { waitFor } from './migration.js';
-import type { Report } from './migration.js';
-import { awaitMirrors, mirrorId, startMirror } from './mirrors.js';
-import type { DomainDisk } from './mirrors.js';
+import { type Report, waitFor } from './migration.js';
+import { awaitMirrors, type DomainDisk, mirrorId, startMirror } from './mirrors.js';
 import type { Domain } from './virsh.js';
 
 export class FinalMirrors {

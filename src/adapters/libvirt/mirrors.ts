@@ -14,8 +14,7 @@ import { FalconError, messageOf } from '../../lib/errors.js';
 import { readPidFile, signal } from '../../lib/processes.js';
 import { sleep } from '../../lib/time.js';
 import { giveToQemu, privateSocketOf } from './domain-sockets.js';
-import { waitFor } from './migration.js';
-import type { Report } from './migration.js';
+import { type Report, waitFor } from './migration.js';
 import type { Domain } from './virsh.js';
 
 export interface DomainDisk {

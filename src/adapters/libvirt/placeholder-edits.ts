@@ -1,6 +1,13 @@
 /** Finds what an operator has changed with virsh in a placeholder (placeholder.ts), so that the domain gets it back. */
-import { attributeOf, childrenOf, DomainXml, remove, removeChildren, targetOf } from './domain-xml.js';
-import type { Element } from './domain-xml.js';
+import {
+  attributeOf,
+  childrenOf,
+  DomainXml,
+  type Element,
+  remove,
+  removeChildren,
+  targetOf,
+} from './domain-xml.js';
 import { isPlaceholderText, placeholderTag } from './placeholder.js';
 
 export interface Original {

@@ -8,8 +8,7 @@ import { accessSync, constants } from 'node:fs';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { KernelFiles } from './guest-files.js';
-import { firmwareArguments, processorArguments, sandbox } from './qemu-arguments.js';
-import type { Processors } from './qemu-arguments.js';
+import { firmwareArguments, processorArguments, type Processors, sandbox } from './qemu-arguments.js';
 
 export interface Trial extends KernelFiles, Processors {
   readonly memoryMiB: number;

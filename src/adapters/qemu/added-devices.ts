@@ -1,10 +1,8 @@
 /** QMP's arguments for a disk or NIC that is added to a running QEMU. They make the devices that a start would. */
-import { devicesOf } from '../../lib/domain.js';
-import type { Settings } from '../../lib/domain.js';
+import { devicesOf, type Settings } from '../../lib/domain.js';
 import { domainDisk, domainNic } from './domain-arguments.js';
 import { diskDevices, nicDevice } from './qemu-devices.js';
-import { hasOffloads, linkSocketOf } from './qemu-process.js';
-import type { QemuOptions } from './qemu-process.js';
+import { hasOffloads, linkSocketOf, type QemuOptions } from './qemu-process.js';
 
 export interface AddedDevice {
   readonly kind: 'disk' | 'nic';

@@ -11,8 +11,7 @@ import { dirname, join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
 import { nativePath } from '../addon/native.js';
-import { firmwareArguments, uefiCodeFor } from './qemu-arguments.js';
-import type { QemuMachine } from './qemu-arguments.js';
+import { firmwareArguments, type QemuMachine, uefiCodeFor } from './qemu-arguments.js';
 
 /** Files, or directories with all that is beneath them. Those that do not exist are skipped. */
 export interface Access {

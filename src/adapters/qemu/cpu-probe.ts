@@ -3,8 +3,7 @@ import { spawn } from 'node:child_process';
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
-import { modelName } from '../../lib/cpu-models.js';
-import type { CpuOffer } from '../../lib/cpu-models.js';
+import { type CpuOffer, modelName } from '../../lib/cpu-models.js';
 import type { CpuReport, CpuSpec } from '../../lib/cpu.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { keepTail } from '../../lib/processes.js';

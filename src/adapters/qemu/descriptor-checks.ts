@@ -4,8 +4,7 @@
  * Each must be open for reading and writing, so it gives access to nothing that QEMU could not change itself. That excludes
  * O_PATH, which needs no permission on its file.
  */
-import { closeSync, constants, fstatSync, readFileSync, readlinkSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { closeSync, constants, fstatSync, readFileSync, readlinkSync, type Stats } from 'node:fs';
 import { basename } from 'node:path';
 
 import { loadNative } from '../addon/native.js';

@@ -1,8 +1,22 @@
 /** QEMU's arguments for the devices of a libvirt domain (src/lib/domain.ts), each on a back end of Falcon's. */
-import { devicesOf, hostMtuOf, isAudioCodec, isDisplay, isNic } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { cdromNode, diskNodeArguments, escaped, tpmArguments, vncArguments } from './qemu-devices.js';
-import type { Devices, Layout } from './qemu-devices.js';
+import {
+  devicesOf,
+  type DomainMachine,
+  hostMtuOf,
+  isAudioCodec,
+  isDisplay,
+  isNic,
+  type Settings,
+} from '../../lib/domain.js';
+import {
+  cdromNode,
+  type Devices,
+  diskNodeArguments,
+  escaped,
+  type Layout,
+  tpmArguments,
+  vncArguments,
+} from './qemu-devices.js';
 
 interface Backend {
   readonly args: readonly string[];

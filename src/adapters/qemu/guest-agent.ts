@@ -11,8 +11,7 @@ import { FalconError } from '../../lib/errors.js';
 import type { GuestAddress } from '../../lib/guest-usage.js';
 import { oneLine } from '../../lib/one-line.js';
 import { monotonicMs, waitUntil } from '../../lib/time.js';
-import { AgentLink } from './agent-link.js';
-import type { AgentCommand, Outcome } from './agent-link.js';
+import { type AgentCommand, AgentLink, type Outcome } from './agent-link.js';
 import { addressesIn, isEnabledIn, ReplyReader } from './agent-replies.js';
 
 const thawCommand = { execute: 'guest-fsfreeze-thaw' };

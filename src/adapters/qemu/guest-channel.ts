@@ -2,8 +2,7 @@
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
-import { inEngine, SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
+import { inEngine, SideJob, type Warn } from '../../lib/side-job.js';
 import { GuestAgent } from './guest-agent.js';
 
 export interface GuestChannel {

@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { qxlBytesOf } from '../../lib/domain.js';
-import type { DomainMachine } from '../../lib/domain.js';
+import { type DomainMachine, qxlBytesOf } from '../../lib/domain.js';
 import { needsNewerQemu, qemuSeries } from '../../lib/machine-types.js';
 import { says } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';

@@ -6,12 +6,12 @@ import { monotonicMs, sleep } from '../../lib/time.js';
 import {
   holdRamFile,
   makeRamFile,
+  type RamFileOptions,
   removeRamFile,
   removeRamFiles,
   reserveRamFile,
   restoreRamName,
 } from './ram-file.js';
-import type { RamFileOptions } from './ram-file.js';
 
 export class GuestMemories {
   /** The memory of a stale orphan. A resync into it sends only the pages that differ. */

@@ -6,8 +6,7 @@ import { dirname } from 'node:path';
 import { errnoOf } from '../../lib/errors.js';
 import { syncDirectory } from '../../lib/forced-file.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
-import { isUnknownCommand } from './qmp.js';
-import type { QmpClient } from './qmp.js';
+import { isUnknownCommand, type QmpClient } from './qmp.js';
 
 /**
  * For QEMU to inherit, since its user may open no file. If one cannot be opened, it is removed and QEMU gets

@@ -11,17 +11,29 @@ import type { FileState } from '../../ports/disk-notes.js';
 import type { GuestMark } from '../../ports/guest.js';
 import { loadNative } from '../addon/native.js';
 import { CoreDump, openCore } from './core-dump.js';
-import { listenToGuest } from './guest-channel.js';
-import type { GuestChannel } from './guest-channel.js';
+import { type GuestChannel, listenToGuest } from './guest-channel.js';
 import { keepLog } from './guest-log.js';
 import { recordIntents } from './intent-files.js';
-import { forgetPausedFiles, readPausedFiles, writeNote } from './orphan.js';
-import type { GuestNote, KeptFds, Orphan } from './orphan.js';
+import {
+  forgetPausedFiles,
+  type GuestNote,
+  type KeptFds,
+  type Orphan,
+  readPausedFiles,
+  writeNote,
+} from './orphan.js';
 import { QemuConsole } from './qemu-console.js';
 import { isLimited } from './qemu-devices.js';
 import { handledEvents } from './qemu-events.js';
-import { firstIntentsFd, keptDescriptors, keptFd, spawnQemu, watchOrphan } from './qemu-process.js';
-import type { QemuOptions, QemuProcess } from './qemu-process.js';
+import {
+  firstIntentsFd,
+  keptDescriptors,
+  keptFd,
+  type QemuOptions,
+  type QemuProcess,
+  spawnQemu,
+  watchOrphan,
+} from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import { isUnknownCommand, QmpClient } from './qmp.js';
 import { ramDescriptor } from './ram-file.js';

@@ -10,14 +10,12 @@ import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { findQemu } from '../../lib/guest-processes.js';
-import type { GuestIdentity } from '../../lib/guest-processes.js';
+import { findQemu, type GuestIdentity } from '../../lib/guest-processes.js';
 import type { ProcessId } from '../../lib/process-identity.js';
 import { waitUntil } from '../../lib/time.js';
 import type { FileState } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
-import { whyRefused } from './descriptor-checks.js';
-import type { Expected } from './descriptor-checks.js';
+import { type Expected, whyRefused } from './descriptor-checks.js';
 
 /** In their order. The taps follow, and then a new socket for each. */
 export const keptNames = [

@@ -3,11 +3,11 @@ import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { ovmfDirectory } from '../../lib/bundled.js';
-import { topologyOf } from '../../lib/domain.js';
-import type { DomainMachine } from '../../lib/domain.js';
+import { type DomainMachine, topologyOf } from '../../lib/domain.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { domainDeviceArguments, optionsOf } from './domain-arguments.js';
 import {
+  type Devices,
   displayArguments,
   driveArguments,
   escaped,
@@ -16,7 +16,6 @@ import {
   rngArguments,
   slotOption,
 } from './qemu-devices.js';
-import type { Devices } from './qemu-devices.js';
 
 /**
  * How the end of a boot is detected: the guest reports it, its agent answers, or it is assumed. Only clients

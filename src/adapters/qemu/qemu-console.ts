@@ -1,6 +1,5 @@
 /** The serial port and the display of one QEMU process. */
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';

@@ -5,8 +5,15 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import type { Settings } from '../../lib/domain.js';
-import { hotPlugPorts, portsPerSlot, rootPortOf, rootPortSlots, slotsOf } from '../../lib/hardware.js';
-import type { Cdrom, Hardware } from '../../lib/hardware.js';
+import {
+  type Cdrom,
+  type Hardware,
+  hotPlugPorts,
+  portsPerSlot,
+  rootPortOf,
+  rootPortSlots,
+  slotsOf,
+} from '../../lib/hardware.js';
 import { sizeOf } from '../disks/disk-files.js';
 
 export interface Devices {

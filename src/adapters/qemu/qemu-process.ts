@@ -1,6 +1,5 @@
 /** Starts the QEMU process of a guest with the descriptors that it inherits, or watches one that is adopted. */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, rmSync } from 'node:fs';
 import { Duplex } from 'node:stream';
 
@@ -8,19 +7,15 @@ import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { findSwtpm, swtpmPrefix } from '../../lib/guest-processes.js';
-import { hasEnded, signalProcess } from '../../lib/process-identity.js';
-import type { ProcessId } from '../../lib/process-identity.js';
+import { hasEnded, type ProcessId, signalProcess } from '../../lib/process-identity.js';
 import type { Warn } from '../../lib/side-job.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
 import { loadNative } from '../addon/native.js';
-import { launchCommand, qemuAccess } from './confinement.js';
-import type { Access } from './confinement.js';
+import { type Access, launchCommand, qemuAccess } from './confinement.js';
 import type { Handover } from './incoming.js';
 import { openIntents } from './intent-files.js';
-import { keptNames } from './orphan.js';
-import type { KeptFds, Orphan } from './orphan.js';
-import { qemuArguments } from './qemu-arguments.js';
-import type { QemuMachine } from './qemu-arguments.js';
+import { type KeptFds, keptNames, type Orphan } from './orphan.js';
+import { qemuArguments, type QemuMachine } from './qemu-arguments.js';
 import { escaped } from './qemu-devices.js';
 import { spawnSwtpm, swtpmControlFd } from './swtpm.js';
 

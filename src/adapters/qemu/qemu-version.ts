@@ -3,8 +3,7 @@ import { dirname, join } from 'node:path';
 
 import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
-import { builtBinaryOf } from './guest-files.js';
-import type { QemuNeeds } from './guest-files.js';
+import { builtBinaryOf, type QemuNeeds } from './guest-files.js';
 
 /** `qemu`: the binary; null or absent: Falcon's own. */
 export interface ConfiguredVm extends Pick<QemuNeeds, 'domain'> {

@@ -18,28 +18,25 @@ import { growImage, sizeOf } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
 import type { GuestChannel } from './guest-channel.js';
 import { GuestMemories } from './guest-memory.js';
-import { announceArrival, awaitArrival } from './incoming.js';
-import type { Handover } from './incoming.js';
+import { announceArrival, awaitArrival, type Handover } from './incoming.js';
 import { LiveDevices } from './live-devices.js';
-import { Machine, qemuLogOf } from './machine.js';
-import type { MachineListener } from './machine.js';
+import { Machine, type MachineListener, qemuLogOf } from './machine.js';
 import type { Orphan } from './orphan.js';
 import type { QemuConsole } from './qemu-console.js';
 import { escaped } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
-import { keptFd } from './qemu-process.js';
-import type { QemuOptions } from './qemu-process.js';
+import { keptFd, type QemuOptions } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import { isUnknownCommand } from './qmp.js';
 import {
   adoptRamFile,
   forgetRamFile,
   holdRamFile,
+  type RamFileOptions,
   renewRamFile,
   reserveRamFile,
   restoreRamName,
 } from './ram-file.js';
-import type { RamFileOptions } from './ram-file.js';
 import { Reattachment } from './reattach.js';
 import { handlingOf } from './run-states.js';
 

@@ -16,8 +16,7 @@ import {
   statSync,
   symlinkSync,
 } from 'node:fs';
-import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { type FileHandle, open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 

@@ -3,8 +3,7 @@ import { closeSync, existsSync } from 'node:fs';
 
 import type { AdoptionOutcome, GuestCallbacks } from '../../ports/guest.js';
 import type { Machine } from './machine.js';
-import { renewLinks } from './orphan.js';
-import type { Orphan } from './orphan.js';
+import { type Orphan, renewLinks } from './orphan.js';
 import type { QemuOptions } from './qemu-process.js';
 import { handlingOf } from './run-states.js';
 

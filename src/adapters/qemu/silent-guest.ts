@@ -8,10 +8,8 @@ import { closeSync } from 'node:fs';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
-import { takeOrphan } from './orphan.js';
-import type { OrphanPlace } from './orphan.js';
-import { QemuGuest } from './qemu.js';
-import type { QemuOptions } from './qemu.js';
+import { type OrphanPlace, takeOrphan } from './orphan.js';
+import { QemuGuest, type QemuOptions } from './qemu.js';
 
 export interface SilentOptions extends OrphanPlace {
   readonly node: string;

@@ -2,14 +2,12 @@
  * The TPM of one QEMU process. swtpm runs as a user of its own, under Landlock and its seccomp filter, and listens nowhere: QEMU
  * inherits its control channel. Its file is scratch in memory: QEMU keeps the state on the VM's disk (src/lib/tpm-state.ts).
  */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 
 import { swtpmProgram } from '../../lib/bundled.js';
 import { FalconError } from '../../lib/errors.js';
-import { launchCommand } from './confinement.js';
-import type { Access } from './confinement.js';
+import { type Access, launchCommand } from './confinement.js';
 import { SharedFile } from './shared-file.js';
 
 /** The child's descriptor of its control channel. */

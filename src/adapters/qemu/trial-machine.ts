@@ -5,13 +5,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { isTpm, mebibyte } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, isTpm, mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { whyItEnded } from './accelerator.js';
 import { launchCommand, qemuAccess, whyUnconfined } from './confinement.js';
-import { oneEmulated, qemuArguments } from './qemu-arguments.js';
-import type { QemuMachine } from './qemu-arguments.js';
+import { oneEmulated, qemuArguments, type QemuMachine } from './qemu-arguments.js';
 
 export type TrialMachine = Omit<
   QemuMachine,

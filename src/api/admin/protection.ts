@@ -1,7 +1,6 @@
 /** The protection verdict as tools read it from a replica's status. */
 import type { MemberStanding, MemberVerdict, Verdict } from '../../guest/verdict.js';
-import { isHeard, isServing } from './status.js';
-import type { PeerStatus, ReplicaStatus } from './status.js';
+import { isHeard, isServing, type PeerStatus, type ReplicaStatus } from './status.js';
 
 export { isRunning } from '../../guest/verdict.js';
 

@@ -7,8 +7,7 @@
 import type { z } from 'zod';
 
 import { FalconError } from '../../lib/errors.js';
-import { parse } from '../schema.js';
-import type { Accepted, Parsed } from '../schema.js';
+import { type Accepted, parse, type Parsed } from '../schema.js';
 
 interface Returned<Result> {
   readonly description: string;

@@ -6,20 +6,16 @@
  * gets an error code and is disconnected.
  */
 import { chmodSync, statSync, unlinkSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { Server, Socket } from 'node:net';
+import { createServer, type Server, type Socket } from 'node:net';
 
 import { InvariantError } from '../../lib/assert.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError } from '../../lib/errors.js';
-import { outsideJobs, SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
+import { outsideJobs, SideJob, type Warn } from '../../lib/side-job.js';
 import { adminRequests } from './admin-requests.js';
 import { someoneListens } from './client.js';
-import { errorReply, formatLine, LineSplitter, parseRequest } from './protocol.js';
-import type { Request } from './protocol.js';
-import { dispatch } from './request-table.js';
-import type { HandlersOf } from './request-table.js';
+import { errorReply, formatLine, LineSplitter, parseRequest, type Request } from './protocol.js';
+import { dispatch, type HandlersOf } from './request-table.js';
 
 export type AdminHandlers = Partial<HandlersOf<typeof adminRequests>>;
 

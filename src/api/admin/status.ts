@@ -1,8 +1,7 @@
 /** A replica's status: the reply to `status` on the admin socket. */
 import type { ArchiveFindings, Schedule, ScheduleState } from '../../guest/schedule.js';
 import type { DesiredState, HaltCause, Verdict } from '../../guest/verdict.js';
-import { bounds } from '../../lib/bounds.js';
-import type { Bounds } from '../../lib/bounds.js';
+import { bounds, type Bounds } from '../../lib/bounds.js';
 import type { Vcpu } from '../../lib/cpu.js';
 import type { DiskContent } from '../../lib/disks.js';
 import type { Formats } from '../../lib/formats.js';

@@ -6,8 +6,7 @@ import { bounds } from '../../lib/bounds.js';
 import { FalconError, remoteError } from '../../lib/errors.js';
 import { withoutReadAhead } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';
-import { repositoryStateSchema } from './repository-state.js';
-import type { RepositoryState, StateRequest } from './repository-state.js';
+import { type RepositoryState, repositoryStateSchema, type StateRequest } from './repository-state.js';
 
 export interface AskOptions {
   readonly timeoutMs?: number;

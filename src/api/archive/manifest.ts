@@ -11,8 +11,7 @@ import { z } from 'zod';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { mediaOf } from '../../lib/hardware.js';
-import { parseConfig } from '../config/config.js';
-import type { ClusterConfig } from '../config/config.js';
+import { type ClusterConfig, parseConfig } from '../config/config.js';
 import type { QemuVmConfig } from '../config/vm-config.js';
 
 export const manifestSuffix = '.manifest.json';

@@ -1,8 +1,7 @@
 /** What `vm.backups` means for the rest of a configuration, and how status reports it. */
 import type { BackupMode } from '../../backups/mode.js';
 import { bounds } from '../../lib/bounds.js';
-import { policyOf } from '../../lib/release-mode.js';
-import type { BackupSetting } from '../../lib/release-mode.js';
+import { type BackupSetting, policyOf } from '../../lib/release-mode.js';
 import type { RepairTotals, StreamTotals } from '../../lib/stream-totals.js';
 import type { ClusterConfig } from './config.js';
 import type { QemuVmConfig } from './vm-config.js';

@@ -1,6 +1,5 @@
 /** The CD-ROM drives of a configuration, whose images change while the VM runs. */
-import { withImages } from '../../guest/media.js';
-import type { Drive } from '../../guest/media.js';
+import { type Drive, withImages } from '../../guest/media.js';
 import type { Cdrom } from '../../lib/hardware.js';
 import type { ClusterConfig } from './config.js';
 

@@ -11,6 +11,7 @@ import { bounds } from '../../lib/bounds.js';
 import { addressesOf, pathsBetween } from '../../paths/pairs.js';
 import {
   logSchema,
+  type NodeConfig,
   nodeSchema,
   pollSchema,
   rdmaSchema,
@@ -18,7 +19,6 @@ import {
   timingSchema,
   verbsSchema,
 } from './cluster-config.js';
-import type { NodeConfig } from './cluster-config.js';
 import { checkDomain } from './domain-config.js';
 import { bridgePort, clusterName, list, text } from '../fields.js';
 import { checkGuard, guardSchema } from './guard-config.js';
@@ -27,8 +27,7 @@ import { checkMembership, membershipSchema } from './membership-config.js';
 import { checkMetrics, metricsSchema } from './metrics-config.js';
 import { checkOutput, outputSchema } from './output-config.js';
 import { checkPlacement, placementSchema } from './placement-config.js';
-import { invalid, parse } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, parse, type Parsed } from '../schema.js';
 import { checkTimeouts, timeoutsSchema } from './timeouts.js';
 import { cardsOf, vmSchema } from './vm-config.js';
 

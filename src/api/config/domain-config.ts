@@ -4,13 +4,13 @@ import { z } from 'zod';
 import {
   deviceObjections,
   devicesOf,
+  type DomainMachine,
   isNic,
   sectionNames,
   sectionObjections,
   smbiosObjections,
 } from '../../lib/domain.js';
 import { machineTypePattern } from '../../lib/machine-types.js';
-import type { DomainMachine } from '../../lib/domain.js';
 import { lowerCaseName, text } from '../fields.js';
 import type { VmDevices } from './hardware-config.js';
 import { invalid } from '../schema.js';

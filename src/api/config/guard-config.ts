@@ -5,8 +5,7 @@ import { z } from 'zod';
 
 import { defaultBounds } from '../../lib/bounds.js';
 import { integer, interfaceName, list, milliseconds, text } from '../fields.js';
-import { invalid } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, type Parsed } from '../schema.js';
 
 export const probes = ['none', 'tcp', 'http', 'redis', 'command'] as const;
 

@@ -14,6 +14,7 @@ import {
   cdromBuses,
   chipsets,
   displays,
+  type Hardware,
   nicModels,
   pciPlaceOf,
   portsPerSlot,
@@ -24,7 +25,6 @@ import {
   slotsOf,
   usableSlots,
 } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
 import { lowerCaseName as driveName } from '../fields.js';
 import { invalid, parse } from '../schema.js';
 

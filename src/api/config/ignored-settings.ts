@@ -5,16 +5,13 @@
 import { isDeepStrictEqual } from 'node:util';
 
 import { isTpm } from '../../lib/disks.js';
-import { devicesOf, isDisplay, topologyOf } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
+import { devicesOf, type DomainMachine, isDisplay, type Settings, topologyOf } from '../../lib/domain.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { invalid, isRecord, parse } from '../schema.js';
 import { pollSchema } from './cluster-config.js';
-import { defaultRdma, defaultVerbs } from './config.js';
-import type { ClusterConfig } from './config.js';
+import { type ClusterConfig, defaultRdma, defaultVerbs } from './config.js';
 import { guardSchema } from './guard-config.js';
-import { cardsOf } from './vm-config.js';
-import type { QemuVmConfig } from './vm-config.js';
+import { cardsOf, type QemuVmConfig } from './vm-config.js';
 
 export interface IgnoredSetting {
   /** Like `vm.disks[0].bus`. */

@@ -4,8 +4,7 @@ import { z } from 'zod';
 import { bounds } from '../../lib/bounds.js';
 import { nodeSchema } from './cluster-config.js';
 import { integer, list, lowerCaseName } from '../fields.js';
-import { invalid } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, type Parsed } from '../schema.js';
 
 const counter = integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 

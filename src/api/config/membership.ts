@@ -1,10 +1,8 @@
 /** Converts between the replicated membership (src/wire/membership.ts) and the nodes of a configuration. */
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { compareVersions, firstVersion } from '../../wire/membership.js';
-import type { Member, Membership } from '../../wire/membership.js';
-import { parseConfig } from './config.js';
-import type { ClusterConfig, NodeConfig } from './config.js';
+import { compareVersions, firstVersion, type Member, type Membership } from '../../wire/membership.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from './config.js';
 import type { FormerNode } from './membership-config.js';
 import { cardsOf } from './vm-config.js';
 

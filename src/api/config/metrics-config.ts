@@ -3,8 +3,7 @@ import { z } from 'zod';
 
 import type { NodeConfig } from './cluster-config.js';
 import { ipv4Address, tcpPort } from '../fields.js';
-import { invalid } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, type Parsed } from '../schema.js';
 
 export const metricsSchema = z.strictObject({
   port: tcpPort.describe('The TCP port of `/metrics`. Replicas that share an address use consecutive ports.'),

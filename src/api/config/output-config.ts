@@ -4,8 +4,7 @@ import { z } from 'zod';
 import { bounds } from '../../lib/bounds.js';
 import { releaseModes } from '../../lib/release-mode.js';
 import { integer, list, milliseconds, tcpPort, text } from '../fields.js';
-import { invalid, parse } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, parse, type Parsed } from '../schema.js';
 
 const KiB = 1024;
 const second = 1000;

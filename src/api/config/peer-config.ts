@@ -1,8 +1,7 @@
 /** The one way in which a configuration that another host has sent becomes this directory's. */
 import { FalconError } from '../../lib/errors.js';
 import type { HostField } from './config-owners.js';
-import { parseConfig } from './config.js';
-import type { ClusterConfig } from './config.js';
+import { type ClusterConfig, parseConfig } from './config.js';
 
 type Keep = (peer: ClusterConfig, own: ClusterConfig) => ClusterConfig;
 

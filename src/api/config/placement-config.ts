@@ -4,8 +4,7 @@ import { z } from 'zod';
 import type { PlacementOptions } from '../../guest/leader-placement.js';
 import type { NodeConfig } from './cluster-config.js';
 import { integer, milliseconds } from '../fields.js';
-import { invalid } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { invalid, type Parsed } from '../schema.js';
 
 const second = 1000;
 const day = 24 * 3600 * second;

@@ -4,8 +4,13 @@
  */
 import { z } from 'zod';
 
-import { defaultBounds, overrideBounds } from '../../lib/bounds.js';
-import type { Bounds, Duration, Durations } from '../../lib/bounds.js';
+import {
+  type Bounds,
+  defaultBounds,
+  type Duration,
+  type Durations,
+  overrideBounds,
+} from '../../lib/bounds.js';
 import { milliseconds } from '../fields.js';
 import { invalid } from '../schema.js';
 

@@ -20,8 +20,7 @@ import {
   text,
 } from '../fields.js';
 import { hardwareSchema } from './hardware-config.js';
-import { parse, valueHidden } from '../schema.js';
-import type { Parsed } from '../schema.js';
+import { parse, type Parsed, valueHidden } from '../schema.js';
 
 export const accelerators = ['kvm', 'tcg'] as const;
 

@@ -13,14 +13,12 @@ import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync }
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
-import type { DiskPlace } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { parseJson } from '../../lib/json.js';
 import { requirePrivate } from '../../lib/private.js';
-import { parseConfig } from '../config/config.js';
-import type { ClusterConfig, NodeConfig } from '../config/config.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../config/config.js';
 import { invalid, isRecord } from '../schema.js';
 import { readSecret } from './secret.js';
 

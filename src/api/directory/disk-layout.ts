@@ -1,6 +1,5 @@
 /** Gives a stopped member another set of disks, or larger ones, in its configuration and its cluster record. */
-import { emptyRecord, mergeRecords } from '../../guest/record.js';
-import type { ClusterRecord, DiskLayout } from '../../guest/record.js';
+import { type ClusterRecord, type DiskLayout, emptyRecord, mergeRecords } from '../../guest/record.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { replaceFile } from '../../lib/forced-file.js';
 import type { ClusterConfig } from '../config/config.js';

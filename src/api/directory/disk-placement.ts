@@ -1,6 +1,5 @@
 /** Where a node keeps the VM's disks. No other member depends on it, so it changes host by host. */
-import { parseConfig } from '../config/config.js';
-import type { ClusterConfig, NodeConfig } from '../config/config.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../config/config.js';
 
 export type DiskPlacement = Pick<NodeConfig, 'storage' | 'disks'>;
 

@@ -2,11 +2,9 @@
 import { isDeepStrictEqual } from 'node:util';
 
 import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { hotPlugPorts, isHotPluggable } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
+import { type Hardware, hotPlugPorts, isHotPluggable } from '../../lib/hardware.js';
 import { pinnedHardware } from '../config/hardware-config.js';
-import { cardsOf } from '../config/vm-config.js';
-import type { QemuVmConfig } from '../config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../config/vm-config.js';
 
 /** The device that `after` adds, like `disk1` or `nic2`; null: it differs in another way. */
 export function addedDeviceOf(before: QemuVmConfig, after: QemuVmConfig): string | null {

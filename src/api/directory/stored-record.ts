@@ -1,10 +1,8 @@
 /** The cluster record (src/guest/record.ts) as a replica has stored it. It can be read while the daemon is stopped. */
 import { join } from 'node:path';
 
-import { emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
-import type { ClusterRecord } from '../../guest/record.js';
-import { diskOrigin } from '../../guest/schedule.js';
-import type { DiskOrigin, ScheduleOrder } from '../../guest/schedule.js';
+import { type ClusterRecord, emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
+import { diskOrigin, type DiskOrigin, type ScheduleOrder } from '../../guest/schedule.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile } from '../../lib/forced-file.js';
 

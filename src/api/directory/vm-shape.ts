@@ -7,14 +7,10 @@ import type { Shape, ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
-import { slotsOf } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
-import { diskPlaces } from './cluster.js';
-import type { ClusterPlace } from './cluster.js';
-import { parseConfig } from '../config/config.js';
-import type { ClusterConfig, NodeConfig } from '../config/config.js';
-import { cardsOf } from '../config/vm-config.js';
-import type { QemuVmConfig } from '../config/vm-config.js';
+import { type Hardware, slotsOf } from '../../lib/hardware.js';
+import { type ClusterPlace, diskPlaces } from './cluster.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../config/config.js';
+import { cardsOf, type QemuVmConfig } from '../config/vm-config.js';
 
 export type { Shape, ShapeOrder };
 

@@ -6,10 +6,8 @@ import { dirname, isAbsolute, resolve } from 'node:path';
 
 import { FalconError } from '../../lib/errors.js';
 import { readText } from '../../lib/forced-file.js';
-import { formatTarget } from '../archive/target.js';
-import type { ArchiveTarget } from '../archive/target.js';
-import { bootDirectory, disksFolder } from '../directory/cluster.js';
-import type { ClusterPlace } from '../directory/cluster.js';
+import { type ArchiveTarget, formatTarget } from '../archive/target.js';
+import { bootDirectory, type ClusterPlace, disksFolder } from '../directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { requireSameRole } from '../config/peer-config.js';
 

@@ -1,10 +1,8 @@
 /** Ends a guest that has no daemon. Commands, units and scriptlets have no other way to do that. */
-import { decideDisruption } from '../../guest/disruptions.js';
-import type { EndReason } from '../../guest/disruptions.js';
+import { decideDisruption, type EndReason } from '../../guest/disruptions.js';
 import { FalconError } from '../../lib/errors.js';
 import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
-import { nodePaths } from '../directory/cluster.js';
-import type { ClusterPlace } from '../directory/cluster.js';
+import { type ClusterPlace, nodePaths } from '../directory/cluster.js';
 import { endBeacons } from './beacon-process.js';
 import { guestIdentity } from './guest-identity.js';
 import { journalOfStopped } from './stopped-journal.js';

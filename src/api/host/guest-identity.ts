@@ -1,8 +1,7 @@
 /** How the QEMU and the swtpm of a node are recognised on its host. */
 import type { GuestIdentity } from '../../lib/guest-processes.js';
 import { userFor } from '../../lib/guest-users.js';
-import { nodePaths } from '../directory/cluster.js';
-import type { ClusterPlace } from '../directory/cluster.js';
+import { type ClusterPlace, nodePaths } from '../directory/cluster.js';
 
 /** The users must not change between releases, since a guest outlives an upgrade. `choose`: a user for a name. */
 export function guestIdentity(

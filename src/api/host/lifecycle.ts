@@ -13,8 +13,14 @@ import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors
 import { findQemu } from '../../lib/guest-processes.js';
 import { listed } from '../../lib/names.js';
 import { whyNotPrivate } from '../../lib/private.js';
-import { findOwn, isRunning, recognise, signalProcess } from '../../lib/process-identity.js';
-import type { ProcessId, Wanted } from '../../lib/process-identity.js';
+import {
+  findOwn,
+  isRunning,
+  type ProcessId,
+  recognise,
+  signalProcess,
+  type Wanted,
+} from '../../lib/process-identity.js';
 import { hasWords, keepTail, readPidFile } from '../../lib/processes.js';
 import { falconCommand } from '../../lib/shell.js';
 import { waitUntil } from '../../lib/time.js';
@@ -22,8 +28,13 @@ import { endOrphan } from './end-orphan.js';
 import { guestIdentity } from './guest-identity.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from '../admin/client.js';
-import { nodePaths, openLastGood, shmDirectory } from '../directory/cluster.js';
-import type { ClusterPlace, NodePaths } from '../directory/cluster.js';
+import {
+  type ClusterPlace,
+  nodePaths,
+  type NodePaths,
+  openLastGood,
+  shmDirectory,
+} from '../directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { isRecord } from '../schema.js';
 import { boundsOf, timeoutOf } from '../config/timeouts.js';

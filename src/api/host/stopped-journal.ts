@@ -4,8 +4,7 @@ import { appendFileSync } from 'node:fs';
 import type { RecordDisruption } from '../../guest/disruptions.js';
 import { errnoOf } from '../../lib/errors.js';
 import { disruptionEvent } from '../admin/events.js';
-import { nodePaths } from '../directory/cluster.js';
-import type { ClusterPlace } from '../directory/cluster.js';
+import { type ClusterPlace, nodePaths } from '../directory/cluster.js';
 
 export function journalOfStopped({ directory }: ClusterPlace, node: string): RecordDisruption {
   return (record) => {

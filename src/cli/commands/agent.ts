@@ -1,5 +1,4 @@
-import { agentCommandSchema } from '../../api/admin/admin-requests.js';
-import type { AdminParams } from '../../api/admin/admin-requests.js';
+import { type AdminParams, agentCommandSchema } from '../../api/admin/admin-requests.js';
 import { parse } from '../../api/schema.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,13 +1,11 @@
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 
-import { openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, formatError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

@@ -1,8 +1,7 @@
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { parseSize } from '../../lib/typed-values.js';
 import { cloudInitOf } from '../../operations/create/cloud-init.js';
-import { createVm } from '../../operations/create/create-vm.js';
-import type { CreateParams } from '../../operations/create/create-vm.js';
+import { type CreateParams, createVm } from '../../operations/create/create-vm.js';
 import type { Command, Options, OptionSpecs } from '../command.js';
 import { guestOptions, vmChoicesOf } from '../guest-options.js';
 import {

@@ -3,8 +3,7 @@ import { resolve } from 'node:path';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { parseNodePath } from '../../lib/typed-values.js';
 import { removeDiskAtBoot } from '../../operations/hardware/remove-disk.js';
-import { moveDisks } from '../../operations/lifecycle/move-disks.js';
-import type { Destination } from '../../operations/lifecycle/move-disks.js';
+import { type Destination, moveDisks } from '../../operations/lifecycle/move-disks.js';
 import type { Command, Options } from '../command.js';
 
 export const diskMove: Command = {

@@ -2,8 +2,7 @@ import { nodeNamed } from '../../api/directory/cluster.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
 import type { Command } from '../command.js';
-import { divergenceText } from '../divergence-printer.js';
-import type { DivergenceRow } from '../divergence-printer.js';
+import { type DivergenceRow, divergenceText } from '../divergence-printer.js';
 
 export const divergence: Command = {
   name: 'divergence',

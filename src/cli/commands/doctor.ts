@@ -1,7 +1,5 @@
-import { hostFacts } from '../../adapters/host-facts.js';
-import type { HostFacts } from '../../adapters/host-facts.js';
-import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hostFacts, type HostFacts } from '../../adapters/host-facts.js';
+import { hasMachines, openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
 import type { Finding } from '../../lib/finding.js';

@@ -2,8 +2,12 @@ import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { fleetTimeline, vmTimeline } from '../../operations/observe/timeline.js';
-import type { Timeline, TimelinePage } from '../../operations/observe/timeline.js';
+import {
+  fleetTimeline,
+  type Timeline,
+  type TimelinePage,
+  vmTimeline,
+} from '../../operations/observe/timeline.js';
 import type { Command, Output } from '../command.js';
 import { eventTable } from '../event-printer.js';
 import { fleetEventTable } from '../fleet-printer.js';

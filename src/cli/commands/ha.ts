@@ -1,5 +1,4 @@
-import { isSettingName, settingTable } from '../../fleet/settings.js';
-import type { Setting } from '../../fleet/settings.js';
+import { isSettingName, type Setting, settingTable } from '../../fleet/settings.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { fleetStatus, orderFleet } from '../../operations/fleet/fleet.js';
 import type { Command, Options, Output } from '../command.js';

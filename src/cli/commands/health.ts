@@ -1,8 +1,7 @@
 import type { HealthState } from '../../api/admin/health.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError } from '../../lib/errors.js';
-import { checkHealth, healthLine } from '../../operations/observe/health.js';
-import type { Health } from '../../operations/observe/health.js';
+import { checkHealth, type Health, healthLine } from '../../operations/observe/health.js';
 import { findAll } from '../../operations/moved.js';
 import type { Command } from '../command.js';
 

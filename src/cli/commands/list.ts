@@ -1,7 +1,6 @@
 import { exitCodes } from '../../lib/errors.js';
 import { knownVms } from '../../operations/known-vms.js';
-import { listVms } from '../../operations/observe/list.js';
-import type { ListedVm } from '../../operations/observe/list.js';
+import { type ListedVm, listVms } from '../../operations/observe/list.js';
 import type { Command } from '../command.js';
 import { aligned } from '../columns.js';
 

@@ -1,5 +1,8 @@
-import { stateRequestSchema } from '../../api/archive/repository-state.js';
-import type { RepositoryState, StateRequest } from '../../api/archive/repository-state.js';
+import {
+  type RepositoryState,
+  type StateRequest,
+  stateRequestSchema,
+} from '../../api/archive/repository-state.js';
 import { parseTarget } from '../../api/archive/target.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';

@@ -7,12 +7,15 @@ import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { orNull } from '../../lib/optional-file.js';
 import { formatBytes } from '../../lib/units.js';
-import { listPoints, removeAt, verifyAt } from '../../operations/archive/point-commands.js';
-import type { RepositoryPlace } from '../../operations/archive/point-commands.js';
+import {
+  listPoints,
+  removeAt,
+  type RepositoryPlace,
+  verifyAt,
+} from '../../operations/archive/point-commands.js';
 import { servePoint } from '../../operations/archive/point-link.js';
 import type { PointReport } from '../../operations/archive/point-list.js';
-import { nameAt } from '../../operations/archive/points.js';
-import type { PointChoice } from '../../operations/archive/points.js';
+import { nameAt, type PointChoice } from '../../operations/archive/points.js';
 import { serveRepository } from '../../operations/archive/repository-link.js';
 import type { RepositoryOrder } from '../../operations/archive/repository.js';
 import { scheduledRetention } from '../../operations/archive/schedule.js';
@@ -25,8 +28,12 @@ import {
   removeVmPoints,
   verifyVmPoints,
 } from '../../operations/archive/vm-point-commands.js';
-import { choosePoint, readVmPoints, warnOfUnread } from '../../operations/archive/vm-points.js';
-import type { VmPoints } from '../../operations/archive/vm-points.js';
+import {
+  choosePoint,
+  readVmPoints,
+  type VmPoints,
+  warnOfUnread,
+} from '../../operations/archive/vm-points.js';
 import { aligned } from '../columns.js';
 import type { Command, Options, Output } from '../command.js';
 import {

@@ -12,8 +12,14 @@ import {
 import type { Rehearsing } from '../../operations/check/verdict.js';
 import { hotPlug } from '../../operations/hardware/hot-plug.js';
 import { reshapeVm } from '../../operations/hardware/reshape.js';
-import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
-import type { Operator, ShapeEdit } from '../../operations/hardware/shape-edits.js';
+import {
+  addDisk,
+  addNic,
+  type Operator,
+  removeNic,
+  setResources,
+  type ShapeEdit,
+} from '../../operations/hardware/shape-edits.js';
 import type { Command, Options } from '../command.js';
 import { consentTo } from '../consent.js';
 

@@ -5,10 +5,10 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import {
   endSchedule,
   readSchedule,
+  type ScheduleChange,
   scheduleDefaults,
   setSchedule,
 } from '../../operations/archive/schedule.js';
-import type { ScheduleChange } from '../../operations/archive/schedule.js';
 import { scheduleLines } from '../../operations/observe/schedule-text.js';
 import type { Command, Options } from '../command.js';
 import { continueOption, countOf, rateOf, rateOption, retentionOptions } from '../repository-options.js';

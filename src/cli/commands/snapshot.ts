@@ -1,5 +1,4 @@
-import { parseTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { type ArchiveTarget, parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
 import { takeSnapshot } from '../../operations/archive/snapshot.js';

@@ -1,12 +1,10 @@
 import type { StatusRow } from '../../api/admin/status.js';
-import { openDespiteTypo } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { type OpenCluster, openDespiteTypo } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { checkHealth, healthLine, healthOf } from '../../operations/observe/health.js';
-import { readStandby } from '../../operations/observe/standby.js';
-import type { StandbyStatus } from '../../operations/observe/standby.js';
+import { readStandby, type StandbyStatus } from '../../operations/observe/standby.js';
 import { findAll, sayMoved } from '../../operations/moved.js';
 import { answered, fetchAll, refuseSilence, verdictBearer } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';

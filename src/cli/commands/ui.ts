@@ -5,8 +5,7 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { knownVms, nameOfVm } from '../../operations/known-vms.js';
-import type { KnownVm } from '../../operations/known-vms.js';
+import { type KnownVm, knownVms, nameOfVm } from '../../operations/known-vms.js';
 import { isoDirectories } from '../../ui/iso-images.js';
 import type { Command } from '../command.js';
 

@@ -1,7 +1,6 @@
 import { exitCodes } from '../../lib/errors.js';
 import { parseCount, parseMemory } from '../../lib/typed-values.js';
-import { addVm, removeVm } from '../../operations/fleet/fleet-vms.js';
-import type { VmSource } from '../../operations/fleet/fleet-vms.js';
+import { addVm, removeVm, type VmSource } from '../../operations/fleet/fleet-vms.js';
 import { fleetStatus } from '../../operations/fleet/fleet.js';
 import type { Command, Options } from '../command.js';
 import { vmTable } from '../fleet-printer.js';

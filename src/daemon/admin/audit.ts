@@ -1,8 +1,7 @@
 /** The `audit` request. */
 import type { QemuGuest } from '../../adapters/qemu/qemu.js';
 import type { AdminParams } from '../../api/admin/admin-requests.js';
-import { auditResultSchema } from '../../api/admin/audit.js';
-import type { AuditResult } from '../../api/admin/audit.js';
+import { type AuditResult, auditResultSchema } from '../../api/admin/audit.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { FalconError } from '../../lib/errors.js';
 

@@ -2,10 +2,8 @@
 import { checkRoom } from '../../adapters/disks/disk-files.js';
 import type { QemuGuest } from '../../adapters/qemu/qemu.js';
 import type { AdminParams, AdminResult } from '../../api/admin/admin-requests.js';
-import { diskPlaces, loadConfig } from '../../api/directory/cluster.js';
-import type { Cluster } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import { type Cluster, diskPlaces, loadConfig } from '../../api/directory/cluster.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../../api/config/config.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';

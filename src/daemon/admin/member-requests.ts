@@ -3,11 +3,16 @@ import { existsSync } from 'node:fs';
 
 import { permitPath } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
-import { describeMember, membershipOf, whyFixedSize, withMembership } from '../../api/config/membership.js';
-import type { Membership, SurvivorState } from '../../api/config/membership.js';
+import {
+  describeMember,
+  type Membership,
+  membershipOf,
+  type SurvivorState,
+  whyFixedSize,
+  withMembership,
+} from '../../api/config/membership.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
-import { changed, isMade, refusalOf } from '../../consensus/membership.js';
-import type { MemberChange } from '../../consensus/membership.js';
+import { changed, isMade, type MemberChange, refusalOf } from '../../consensus/membership.js';
 import { advanceRecovery, isRecovered, recoveryRefusal } from '../../engine/recovery.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { bounds } from '../../lib/bounds.js';

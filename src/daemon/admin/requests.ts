@@ -1,11 +1,9 @@
 /** What an operator asks of a daemon, and what it answers. */
 import type { AdminParams, AdminResult } from '../../api/admin/admin-requests.js';
 import type { Cluster } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import { type ClusterConfig, type NodeConfig, parseConfig } from '../../api/config/config.js';
 import { idOf, nameOf, nodesById } from '../../api/config/membership.js';
-import { safetyOf, sameSafety } from '../../consensus/safety.js';
-import type { Safety } from '../../consensus/safety.js';
+import { type Safety, safetyOf, sameSafety } from '../../consensus/safety.js';
 import type { NodeId } from '../../consensus/types.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { bounds } from '../../lib/bounds.js';

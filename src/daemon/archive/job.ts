@@ -1,6 +1,5 @@
 /** `falcon backup` and the snapshot worker as children of the daemon, so that no copy runs on its event loop. They die with it. */
-import { spawn } from 'node:child_process';
-import type { ChildProcessWithoutNullStreams } from 'node:child_process';
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';

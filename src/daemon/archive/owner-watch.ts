@@ -4,18 +4,20 @@
  * at most for that.
  */
 import { askRepository } from '../../api/archive/ask-repository.js';
-import { inheritedSchedule, reportOf } from '../../api/archive/repository-state.js';
-import type { MachineIdentity, RepositoryState, StateRequest } from '../../api/archive/repository-state.js';
+import {
+  inheritedSchedule,
+  type MachineIdentity,
+  reportOf,
+  type RepositoryState,
+  type StateRequest,
+} from '../../api/archive/repository-state.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { majorityOf } from '../../guest/protection.js';
-import { nextOrder, tenureOf } from '../../guest/schedule.js';
-import type { ScheduleOrder } from '../../guest/schedule.js';
-import { successorOf, tenureAfter } from '../../guest/tenure.js';
-import type { Tenure } from '../../guest/tenure.js';
+import { nextOrder, type ScheduleOrder, tenureOf } from '../../guest/schedule.js';
+import { successorOf, type Tenure, tenureAfter } from '../../guest/tenure.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
-import { inEngine } from '../../lib/side-job.js';
-import type { SideJob, Warn } from '../../lib/side-job.js';
+import { inEngine, type SideJob, type Warn } from '../../lib/side-job.js';
 import { monotonicMs } from '../../lib/time.js';
 
 export interface OwnerWatchPorts {

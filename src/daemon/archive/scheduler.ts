@@ -9,28 +9,32 @@ import type { EventRecord } from '../../api/admin/events.js';
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { AllowedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
 import { askRepository } from '../../api/archive/ask-repository.js';
-import { retentionIn } from '../../api/archive/repository-state.js';
-import type { RepositoryState } from '../../api/archive/repository-state.js';
+import { type RepositoryState, retentionIn } from '../../api/archive/repository-state.js';
 import { acceptedTargetsFile } from '../../api/directory/stored-record.js';
 import { parseTarget } from '../../api/archive/target.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
-import { dueAt, lastRunOf, later, nextOrder, owesBackup, stateOf, tenureOf } from '../../guest/schedule.js';
-import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
-import { isUnsettled } from '../../guest/tenure.js';
-import type { Tenure } from '../../guest/tenure.js';
+import {
+  type ArchiveRun,
+  dueAt,
+  lastRunOf,
+  later,
+  nextOrder,
+  owesBackup,
+  type Schedule,
+  stateOf,
+  tenureOf,
+} from '../../guest/schedule.js';
+import { isUnsettled, type Tenure } from '../../guest/tenure.js';
 import { isRunning } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
-import { inEngine, SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
-import { refusedJob, startArchiveJob } from './job.js';
-import type { ArchiveJob, JobOutcome } from './job.js';
-import { OwnerWatch } from './owner-watch.js';
-import type { OwnerWatchPorts } from './owner-watch.js';
+import { inEngine, SideJob, type Warn } from '../../lib/side-job.js';
+import { type ArchiveJob, type JobOutcome, refusedJob, startArchiveJob } from './job.js';
+import { OwnerWatch, type OwnerWatchPorts } from './owner-watch.js';
 import { demandDone } from '../state/cluster-record.js';
 import type { Recorder } from '../observe/recorder.js';
 

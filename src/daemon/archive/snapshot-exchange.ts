@@ -8,11 +8,9 @@ import type { Socket } from 'node:net';
 import { snapshotIndexIn, snapshotsIn } from '../../api/archive/snapshot-paths.js';
 import type { SnapshotPeer, SnapshotTask, SnapshotWork } from '../../api/archive/snapshot-task.js';
 import { bounds } from '../../lib/bounds.js';
-import { SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
+import { SideJob, type Warn } from '../../lib/side-job.js';
 import { monotonicMs } from '../../lib/time.js';
-import { startSnapshotWorker } from './job.js';
-import type { ArchiveJob } from './job.js';
+import { type ArchiveJob, startSnapshotWorker } from './job.js';
 
 export interface ExchangePorts {
   /** The cluster's directory, and its name. */

@@ -4,8 +4,7 @@ import type { Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
 
 import { messageOf } from '../../lib/errors.js';
-import { outsideJobs } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
+import { outsideJobs, type Warn } from '../../lib/side-job.js';
 import type { Instruction } from './instruction.js';
 
 const program = fileURLToPath(new URL('main.js', import.meta.url));

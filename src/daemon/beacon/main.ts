@@ -14,8 +14,7 @@ import { sendGuestSignal } from '../../adapters/control/guest-signal.js';
 import { endBeacons } from '../../api/host/beacon-process.js';
 import { bounds } from '../../lib/bounds.js';
 import { findQemu } from '../../lib/guest-processes.js';
-import { hasEnded } from '../../lib/process-identity.js';
-import type { ProcessId } from '../../lib/process-identity.js';
+import { hasEnded, type ProcessId } from '../../lib/process-identity.js';
 import type { Instruction } from './instruction.js';
 
 /** The daemon counts as hung after this many intervals without an instruction. */

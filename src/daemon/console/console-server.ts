@@ -1,19 +1,15 @@
 /** The console socket of a replica (src/api/admin/console.ts). Only the owner of the node's directory can reach it. */
 import { once } from 'node:events';
 import { chmodSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 
-import { parseConsoleRequest } from '../../api/admin/console.js';
-import type { ConsoleReply } from '../../api/admin/console.js';
+import { type ConsoleReply, parseConsoleRequest } from '../../api/admin/console.js';
 import { errorReply, formatLine } from '../../api/admin/protocol.js';
 import { bounds } from '../../lib/bounds.js';
 import { ByteReader } from '../../lib/byte-reader.js';
 import { FalconError } from '../../lib/errors.js';
-import { SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
-import { ConsoleSession, InputLedger } from './console-session.js';
-import type { ConsoleGuest } from './console-session.js';
+import { SideJob, type Warn } from '../../lib/side-job.js';
+import { type ConsoleGuest, ConsoleSession, InputLedger } from './console-session.js';
 
 export interface ConsoleServer {
   close(): void;

@@ -1,8 +1,7 @@
 /** Keeps the node's record of the guest's addresses and of the view up to date. */
 import { isDeepStrictEqual } from 'node:util';
 
-import { readLanRecord, writeLanRecord } from '../../api/directory/lan-record.js';
-import type { LanRecord } from '../../api/directory/lan-record.js';
+import { type LanRecord, readLanRecord, writeLanRecord } from '../../api/directory/lan-record.js';
 import { addressText } from '../../lib/address-text.js';
 import { bounds } from '../../lib/bounds.js';
 import type { SideJob } from '../../lib/side-job.js';

@@ -15,8 +15,7 @@ import type { ActivityTotals, FleetCounts, MetricsSample, SessionTotals } from '
 import { pageBytes } from '../../transfer/device-state.js';
 import type { TransferReason } from '../../backups/types.js';
 import type { FleetMember } from '../fleet.js';
-import { replicaStatus } from './status.js';
-import type { StatusSources } from './status.js';
+import { replicaStatus, type StatusSources } from './status.js';
 
 /** Every label value is there from the start: Prometheus does not see the step from absent to 1 as an increase. */
 export class Tally {

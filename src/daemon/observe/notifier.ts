@@ -3,11 +3,9 @@ import type { EventRecord } from '../../api/admin/events.js';
 import { bounds } from '../../lib/bounds.js';
 import { runProgram } from '../../lib/job-program.js';
 import { oneLine } from '../../lib/one-line.js';
-import { SideJob } from '../../lib/side-job.js';
-import type { Warn } from '../../lib/side-job.js';
+import { SideJob, type Warn } from '../../lib/side-job.js';
 import { monotonicMs } from '../../lib/time.js';
-import { FlapFilter } from './flap-filter.js';
-import type { Notification } from './flap-filter.js';
+import { FlapFilter, type Notification } from './flap-filter.js';
 
 export class Notifier {
   private readonly command: readonly string[];

@@ -1,6 +1,5 @@
 /** Journals what this replica does: its start and stop, elections, resyncs and operators' requests. */
-import { disruptionEvent } from '../../api/admin/events.js';
-import type { EventRecord, ReplicaEvent } from '../../api/admin/events.js';
+import { disruptionEvent, type EventRecord, type ReplicaEvent } from '../../api/admin/events.js';
 import type { Cause } from '../../backups/types.js';
 import type { Activity, ElectionCause } from '../../engine/activity.js';
 import type { FailoverTimes } from '../../engine/members/failover-clock.js';

@@ -3,11 +3,9 @@ import { pack, unpack } from 'msgpackr';
 import { z } from 'zod';
 
 import type { NodeId } from '../../consensus/types.js';
-import { memberStandings, outages } from '../../guest/verdict.js';
-import type { Verdict } from '../../guest/verdict.js';
+import { memberStandings, outages, type Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
-import { guestUsageSchema } from '../../lib/guest-usage.js';
-import type { GuestUsage } from '../../lib/guest-usage.js';
+import { type GuestUsage, guestUsageSchema } from '../../lib/guest-usage.js';
 import { mailTags, memberFaults } from '../../wire/engine-mail.js';
 
 export interface RelayPorts {

@@ -14,8 +14,7 @@ import type { Decided, EngineGuardOptions } from '../../engine/types.js';
 import type { Observation } from '../../guard/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { inEngine } from '../../lib/side-job.js';
-import type { SideJob } from '../../lib/side-job.js';
+import { inEngine, type SideJob } from '../../lib/side-job.js';
 
 export function guardOptions({ guard, output }: ClusterConfig): EngineGuardOptions {
   const { correctedMax, correctedWindowMs, silentMs, logSlowMs, service } = guard;

@@ -3,16 +3,14 @@
  * is damage only if nobody has written the extent while it was read.
  */
 import type { NodeId } from '../../consensus/types.js';
-import { commonGeneration } from '../../guest/generations.js';
-import type { DiskGenerations } from '../../guest/generations.js';
+import { commonGeneration, type DiskGenerations } from '../../guest/generations.js';
 import { bounds } from '../../lib/bounds.js';
 import { unreadable } from '../../ports/scrub-files.js';
 import type { Branch } from '../../wire/disk-history.js';
 import { extentDigest, recordBytes, recordedDigest, recordOf, splitDigests, voidRecord } from './digests.js';
 import type { ScrubLink } from './link.js';
 import type { Answer, Question } from './mail.js';
-import { Interrupted, locate, whileChecked } from './ports.js';
-import type { ScrubPorts } from './ports.js';
+import { Interrupted, locate, type ScrubPorts, whileChecked } from './ports.js';
 import { readRecords, storeRecords } from './records.js';
 import type { Copy } from './verdict.js';
 

@@ -1,10 +1,8 @@
 /** Carries the scrub's questions to the members' readers, and their answers back. */
 import type { NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import { encodeScrubMail } from './mail.js';
-import type { Answer, Question, ScrubMessage } from './mail.js';
-import { Interrupted } from './ports.js';
-import type { ScrubPorts } from './ports.js';
+import { type Answer, encodeScrubMail, type Question, type ScrubMessage } from './mail.js';
+import { Interrupted, type ScrubPorts } from './ports.js';
 import { ScrubReader } from './reader.js';
 
 type Of<Type> = Extract<ScrubMessage, { type: Type }>;

@@ -8,8 +8,7 @@ import { inEngine } from '../../lib/side-job.js';
 import { digestBytes } from '../../ports/scrub-files.js';
 import { extentDigest } from './digests.js';
 import type { Answer, Question } from './mail.js';
-import { Interrupted, locate } from './ports.js';
-import type { ScrubPorts } from './ports.js';
+import { Interrupted, locate, type ScrubPorts } from './ports.js';
 import { readRecords } from './records.js';
 
 const holeDigest = extentDigest(new Uint8Array((mebibyte / bounds.guestPageBytes) * digestBytes));

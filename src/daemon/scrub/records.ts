@@ -1,8 +1,7 @@
 /** This member's files of stored digests. A scrub still compares the members without them, so no error ends it. */
 import { messageOf } from '../../lib/errors.js';
 import { recordBytes } from './digests.js';
-import { locate } from './ports.js';
-import type { ScrubPorts } from './ports.js';
+import { locate, type ScrubPorts } from './ports.js';
 
 interface Place {
   readonly sizes: readonly number[];

@@ -6,10 +6,8 @@ import { listed } from '../../lib/names.js';
 import { inEngine } from '../../lib/side-job.js';
 import { endArchiveChains, noteComparison } from '../archive/chains.js';
 import type { Finding } from './comparison.js';
-import { Interrupted, locate, whileChecked } from './ports.js';
-import type { ScrubPorts } from './ports.js';
-import { withDifference, withPlaces } from './state.js';
-import type { Pass, Places } from './state.js';
+import { Interrupted, locate, type ScrubPorts, whileChecked } from './ports.js';
+import { type Pass, type Places, withDifference, withPlaces } from './state.js';
 import { damagedAmong } from './verdict.js';
 
 interface Damage extends Finding {

@@ -13,12 +13,10 @@ import { noteComparison, noteDisksEqual } from '../archive/chains.js';
 import { Comparison } from './comparison.js';
 import { ScrubLink } from './link.js';
 import { decodeScrubMail } from './mail.js';
-import { Interrupted } from './ports.js';
-import type { ScrubPorts } from './ports.js';
+import { Interrupted, type ScrubPorts } from './ports.js';
 import { storeRecords } from './records.js';
 import { recorded, Repairs } from './repair.js';
-import { differenceOf, dueForMs, nextPass, noPlaces } from './state.js';
-import type { Pass, ScrubState } from './state.js';
+import { differenceOf, dueForMs, nextPass, noPlaces, type Pass, type ScrubState } from './state.js';
 import { StateStore } from './state-store.js';
 
 /** What this primary keeps in memory of a pass. */

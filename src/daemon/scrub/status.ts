@@ -2,10 +2,8 @@
 import type { ScrubPassStatus, ScrubStatus } from '../../api/admin/scrub-status.js';
 import type { NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import { extentsOf } from './scrub.js';
-import type { Scrub } from './scrub.js';
-import { differenceOf, dueForMs, noPlaces } from './state.js';
-import type { Pass } from './state.js';
+import { extentsOf, type Scrub } from './scrub.js';
+import { differenceOf, dueForMs, noPlaces, type Pass } from './state.js';
 
 /** null: the VM has one server. */
 export function scrubStatus(scrub: Scrub): ScrubStatus | null {

@@ -9,21 +9,24 @@ import { probeCpu } from '../../adapters/qemu/cpu-probe.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { guestUser } from '../../adapters/qemu/guest-user.js';
 import { KvmGuest } from '../../adapters/qemu/kvm-guest.js';
-import { loadNative } from '../../adapters/addon/native.js';
-import type { NativeReplica } from '../../adapters/addon/native.js';
+import { loadNative, type NativeReplica } from '../../adapters/addon/native.js';
 import { readPausedFiles, takeOrphan } from '../../adapters/qemu/orphan.js';
 import type { QemuOptions, SurvivalOptions } from '../../adapters/qemu/qemu-process.js';
 import { uefi, machineTypeOf, modelOf } from '../../adapters/qemu/qemu-arguments.js';
 import { QemuGuest } from '../../adapters/qemu/qemu.js';
-import { SilentGuest } from '../../adapters/qemu/silent-guest.js';
-import type { SilentOptions } from '../../adapters/qemu/silent-guest.js';
+import { SilentGuest, type SilentOptions } from '../../adapters/qemu/silent-guest.js';
 import type { OrphanWrites } from '../../adapters/disks/fingerprint.js';
 import { endOrphanedGuest } from '../../api/host/end-orphan.js';
 import { guestIdentity } from '../../api/host/guest-identity.js';
 import { noGuest } from '../../api/host/lifecycle.js';
 import { bounds } from '../../lib/bounds.js';
-import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../../api/directory/cluster.js';
-import type { Cluster } from '../../api/directory/cluster.js';
+import {
+  type Cluster,
+  diskPlaces,
+  mediaDirectory,
+  nodePaths,
+  shmDirectory,
+} from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { cardsOf } from '../../api/config/vm-config.js';
 import type { HardwareStatus } from '../../api/admin/status.js';

@@ -3,8 +3,7 @@
  * votes and stores the log: shutting it out could cost a running VM its majority.
  */
 import { bounds } from '../../lib/bounds.js';
-import { cpuMismatch, isVcpu } from '../../lib/cpu.js';
-import type { CpuReport, Vcpu } from '../../lib/cpu.js';
+import { cpuMismatch, type CpuReport, isVcpu, type Vcpu } from '../../lib/cpu.js';
 
 export interface CpuSource {
   probe(): Promise<CpuReport>;

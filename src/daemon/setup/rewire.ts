@@ -1,7 +1,6 @@
 /** Gives a host the taps of the VM's new NICs, between two runs of its replica. */
 import { joinBridges, leaveBridges } from '../../adapters/host/bridge.js';
-import { nodeNamed } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, nodeNamed } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { runHostScript } from '../../api/host/lifecycle.js';
 import { tapsOf } from '../../api/config/taps.js';

@@ -1,15 +1,12 @@
 /** What all members of a cluster must have in common before they may rely on each other. */
 import { createHash } from 'node:crypto';
 
-import { either, span } from '../../adapters/control/hello.js';
-import type { Terms } from '../../adapters/control/hello.js';
+import { either, span, type Terms } from '../../adapters/control/hello.js';
 import { hasStream } from '../../api/config/backups.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { timeoutOf } from '../../api/config/timeouts.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { safetyOf, timingKeys } from '../../consensus/safety.js';
-import type { SafetyState } from '../../consensus/safety.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
+import { safetyOf, type SafetyState, timingKeys } from '../../consensus/safety.js';
 import { slotsOf } from '../../lib/hardware.js';
 import { policyOf } from '../../lib/release-mode.js';
 

@@ -2,11 +2,9 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { mediaDirectory } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, mediaDirectory } from '../../api/directory/cluster.js';
 import { cdromsOf, withCdromImages } from '../../api/config/cdroms.js';
-import { imagesOf } from '../../guest/media.js';
-import type { MediaOrder } from '../../guest/media.js';
+import { imagesOf, type MediaOrder } from '../../guest/media.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { messageOf } from '../../lib/errors.js';
 import { mediaOf } from '../../lib/hardware.js';

@@ -7,14 +7,18 @@ import { join } from 'node:path';
 
 import type { Place } from '../../adapters/control/hello.js';
 import { longestWaits } from '../../consensus/adaptive-lease.js';
-import { decodeSafetyState, encodeSafetyState, waitedFor } from '../../consensus/safety.js';
-import type { Durability, SafetyState } from '../../consensus/safety.js';
+import {
+  decodeSafetyState,
+  type Durability,
+  encodeSafetyState,
+  type SafetyState,
+  waitedFor,
+} from '../../consensus/safety.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
-import { compareVersions, firstVersion, isMembership } from '../../wire/membership.js';
-import type { Membership } from '../../wire/membership.js';
+import { compareVersions, firstVersion, isMembership, type Membership } from '../../wire/membership.js';
 
 const fileName = 'remembered.json';
 

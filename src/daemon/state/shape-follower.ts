@@ -8,12 +8,23 @@ import type { ClusterConfig } from '../../api/config/config.js';
 import { returningDisks } from '../../api/directory/disk-layout.js';
 import { newDevicesOf } from '../../api/directory/next-shape.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
-import type { ShapeStatus } from '../../api/directory/vm-shape.js';
+import {
+  describeChanges,
+  qemuVmOf,
+  shapeOf,
+  type ShapeStatus,
+  withShape,
+} from '../../api/directory/vm-shape.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import type { ReplicaRestarts } from '../../engine/types.js';
-import { awaitsHotPlug, followsOrder, judgeOffer } from '../../guest/shape.js';
-import type { Shape, ShapeOffer, ShapeOrder } from '../../guest/shape.js';
+import {
+  awaitsHotPlug,
+  followsOrder,
+  judgeOffer,
+  type Shape,
+  type ShapeOffer,
+  type ShapeOrder,
+} from '../../guest/shape.js';
 import { messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';

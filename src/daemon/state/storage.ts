@@ -4,17 +4,18 @@ import { closeSync, mkdirSync } from 'node:fs';
 import type { Logger } from 'pino';
 
 import { realFileSystem } from '../../adapters/file-system.js';
-import { openHardState } from '../../adapters/hard-state.js';
-import type { HardStateFile } from '../../adapters/hard-state.js';
-import { loadNative, openReplica } from '../../adapters/addon/native.js';
-import type { NativeRecovered, NativeReplica } from '../../adapters/addon/native.js';
-import { nodePaths } from '../../api/directory/cluster.js';
-import type { Cluster } from '../../api/directory/cluster.js';
+import { type HardStateFile, openHardState } from '../../adapters/hard-state.js';
+import {
+  loadNative,
+  type NativeRecovered,
+  type NativeReplica,
+  openReplica,
+} from '../../adapters/addon/native.js';
+import { type Cluster, nodePaths } from '../../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { cdromsOf } from '../../api/config/cdroms.js';
 import { membershipOf, withMembership } from '../../api/config/membership.js';
-import { safetyAtStart, safetyOf } from '../../consensus/safety.js';
-import type { SafetyState } from '../../consensus/safety.js';
+import { safetyAtStart, safetyOf, type SafetyState } from '../../consensus/safety.js';
 import type { HardState, NodeId } from '../../consensus/types.js';
 import { mediaAtStart } from '../../guest/media.js';
 import type { ClusterRecord } from '../../guest/record.js';

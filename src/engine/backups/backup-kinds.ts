@@ -3,8 +3,12 @@
  * switch takes one resync.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { BackupModePolicy, defaultBackupPolicy } from '../../backups/mode.js';
-import type { BackupMode, CanaryState } from '../../backups/mode.js';
+import {
+  type BackupMode,
+  BackupModePolicy,
+  type CanaryState,
+  defaultBackupPolicy,
+} from '../../backups/mode.js';
 import type { Backup } from '../../backups/backup.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { bounds } from '../../lib/bounds.js';

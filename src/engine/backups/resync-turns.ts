@@ -5,8 +5,7 @@
  * the target's host. The target announces its turn in its report, so no session is open while it waits. Other
  * resyncs are short, and need no turn.
  */
-import { HostTurn } from '../../backups/host-turn.js';
-import type { Want } from '../../backups/host-turn.js';
+import { HostTurn, type Want } from '../../backups/host-turn.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { isInSync } from '../../guest/rank.js';
 import { bounds } from '../../lib/bounds.js';

@@ -8,16 +8,29 @@ import { adopts } from '../../consensus/membership.js';
 import {
   decodeSafetyEntry,
   decodeSafetyState,
+  type Durability,
   encodeSafetyEntry,
   encodeSafetyState,
   isNewer,
+  type SafetyEntry,
+  type SafetyState,
 } from '../../consensus/safety.js';
-import type { Durability, SafetyEntry, SafetyState } from '../../consensus/safety.js';
-import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
-import type { ClusterRecord, RecordEntry } from '../../guest/record.js';
+import {
+  type ClusterRecord,
+  covers,
+  emptyRecord,
+  isRecordEntry,
+  mergeRecords,
+  type RecordEntry,
+} from '../../guest/record.js';
 import { mailTags } from '../../wire/engine-mail.js';
-import { compareVersions, firstVersion, isMembership } from '../../wire/membership.js';
-import type { Member, Membership } from '../../wire/membership.js';
+import {
+  compareVersions,
+  firstVersion,
+  isMembership,
+  type Member,
+  type Membership,
+} from '../../wire/membership.js';
 import { fieldsOf, isCount, unpacked } from '../../wire/unpacked.js';
 import type { ValueRule } from './replicated-value.js';
 

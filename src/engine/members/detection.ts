@@ -2,8 +2,14 @@
  * Connects adaptive failure detection (src/consensus/adaptive-lease.ts) to the consensus core and the data
  * plane, and counts unplanned elections.
  */
-import { highestStretch, idleStretch, AdaptiveLease, stretched } from '../../consensus/adaptive-lease.js';
-import type { AdaptiveLeaseOptions, Waits } from '../../consensus/adaptive-lease.js';
+import {
+  AdaptiveLease,
+  type AdaptiveLeaseOptions,
+  highestStretch,
+  idleStretch,
+  stretched,
+  type Waits,
+} from '../../consensus/adaptive-lease.js';
 import { RoundTrip } from '../../consensus/round-trip.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';

@@ -4,8 +4,7 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
-import { noGuest } from '../../wire/engine-mail.js';
-import type { GuestReport } from '../../wire/engine-mail.js';
+import { type GuestReport, noGuest } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 
 /** Why a peer's connection, or log replication to it, failed or was refused. */

@@ -9,8 +9,7 @@
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
-import { StoreJob } from '../store-job.js';
-import type { StoreJobPorts } from '../store-job.js';
+import { StoreJob, type StoreJobPorts } from '../store-job.js';
 import type { Peers } from './peers.js';
 
 export interface Report<Value> {

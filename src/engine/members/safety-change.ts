@@ -4,20 +4,25 @@
  * step to any other member. The primary completes the change once all members have reported it, or aborts it
  * after a timeout.
  */
-import { applied, forces, ledBy, sameSafety } from '../../consensus/safety.js';
-import type { Durability, Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
+import {
+  applied,
+  type Durability,
+  forces,
+  ledBy,
+  type Safety,
+  type SafetyEntry,
+  type SafetyState,
+  sameSafety,
+} from '../../consensus/safety.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane } from '../../ports/data-plane.js';
+import { type DataPlane, entryKinds } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
-import { changeTimeoutMs } from '../deadlines.js';
-import type { FsyncTimes } from '../deadlines.js';
+import { changeTimeoutMs, type FsyncTimes } from '../deadlines.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 import { encodeControlEntry, safetyRule } from './control-rules.js';
 import type { Peers } from './peers.js';
-import { ReplicatedValue } from './replicated-value.js';
-import type { ValuePorts } from './replicated-value.js';
+import { ReplicatedValue, type ValuePorts } from './replicated-value.js';
 
 export interface SafetyPorts extends ValuePorts, Pick<EnginePorts, 'keepSafety' | 'markLogFsynced'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;

@@ -5,19 +5,15 @@
  *
  * Nothing is stored or sent until the first change.
  */
-import { recovered, seatsOf } from '../../consensus/membership.js';
-import type { Stored } from '../../consensus/membership.js';
+import { recovered, seatsOf, type Stored } from '../../consensus/membership.js';
 import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane } from '../../ports/data-plane.js';
-import { firstVersion, hasChanged } from '../../wire/membership.js';
-import type { Member, Membership } from '../../wire/membership.js';
+import { type DataPlane, entryKinds } from '../../ports/data-plane.js';
+import { firstVersion, hasChanged, type Member, type Membership } from '../../wire/membership.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 import { encodeControlEntry, membershipRule } from './control-rules.js';
-import { ReplicatedValue } from './replicated-value.js';
-import type { ValuePorts } from './replicated-value.js';
+import { ReplicatedValue, type ValuePorts } from './replicated-value.js';
 
 export interface MembershipPorts extends ValuePorts, Pick<EnginePorts, 'keepMembership'> {
   readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setMembers'>;

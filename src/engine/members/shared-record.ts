@@ -7,20 +7,16 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { majorityOf } from '../../guest/protection.js';
-import { covers, emptyRecord } from '../../guest/record.js';
-import type { ClusterRecord, RecordEntry } from '../../guest/record.js';
+import { type ClusterRecord, covers, emptyRecord, type RecordEntry } from '../../guest/record.js';
 import type { ScheduleOrder } from '../../guest/schedule.js';
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane } from '../../ports/data-plane.js';
+import { type DataPlane, entryKinds } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
-import { changeTimeoutMs } from '../deadlines.js';
-import type { FsyncTimes } from '../deadlines.js';
+import { changeTimeoutMs, type FsyncTimes } from '../deadlines.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 import { encodeControlEntry, recordRule } from './control-rules.js';
-import { ReplicatedValue } from './replicated-value.js';
-import type { ValuePorts } from './replicated-value.js';
+import { ReplicatedValue, type ValuePorts } from './replicated-value.js';
 
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';

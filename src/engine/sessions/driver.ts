@@ -27,18 +27,16 @@ import type {
 } from '../../transfer/types.js';
 import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
-import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
-import type { SessionKind } from '../../wire/session-mail.js';
+import { decodeSessionMail, encodeSessionMail, noGrant, type SessionKind } from '../../wire/session-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import { LastSyncSteps, sizesOf } from './last-sync-steps.js';
 import { Repairs } from './repairs.js';
 import { ResyncSourceSteps } from './resync-source-steps.js';
 import { ResyncTargetSteps } from './resync-target-steps.js';
-import { findingsOf, VerifySteps } from './verify-steps.js';
+import { findingsOf, type VerifyOutcome, VerifySteps } from './verify-steps.js';
 import { PauseTurns } from './pause-turns.js';
 import type { SessionContext, SessionPorts } from './session-context.js';
 import type { StateTransferOptions, TransferFacts } from '../types.js';
-import type { VerifyOutcome } from './verify-steps.js';
 
 interface ExclusiveWork {
   readonly run: (guest: GuestRunner) => Promise<void>;

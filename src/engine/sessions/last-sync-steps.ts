@@ -1,7 +1,6 @@
 /** Carries out the steps of the final disk resync after a shutdown (src/transfer/last-sync.ts). */
 import type { NodeId } from '../../consensus/types.js';
-import { commonGeneration } from '../../guest/generations.js';
-import type { DiskGenerations } from '../../guest/generations.js';
+import { commonGeneration, type DiskGenerations } from '../../guest/generations.js';
 import { mebibyte } from '../../lib/disks.js';
 import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';

@@ -7,8 +7,13 @@
  * needs equal machines. The primary goes last, so that its in-sync backups never lack what its guest has seen.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { describeMachine, machineDigest, stepsBetween } from '../../guest/machine.js';
-import type { MachineState, MachineStep } from '../../guest/machine.js';
+import {
+  describeMachine,
+  machineDigest,
+  type MachineState,
+  type MachineStep,
+  stepsBetween,
+} from '../../guest/machine.js';
 import { withImages } from '../../guest/media.js';
 import { isInSync } from '../../guest/rank.js';
 import { bounds } from '../../lib/bounds.js';

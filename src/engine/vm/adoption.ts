@@ -3,16 +3,19 @@
  * continue. A guest that cannot be adopted yet is kept. The rules are in src/guest/adoption.ts.
  */
 import type { Milliseconds } from '../../consensus/types.js';
-import { isUnprovable, whyObsolete } from '../../guest/adoption.js';
-import type { RecoveredFacts } from '../../guest/adoption.js';
+import { isUnprovable, type RecoveredFacts, whyObsolete } from '../../guest/adoption.js';
 import type { BootableSet } from '../../guest/bootable-set.js';
 import type { EndReason } from '../../guest/disruptions.js';
-import { countOnAdoption, countOnClaim, decodeInSync, encodeInSync } from '../../guest/in-sync.js';
-import type { InSyncEntry } from '../../guest/in-sync.js';
+import {
+  countOnAdoption,
+  countOnClaim,
+  decodeInSync,
+  encodeInSync,
+  type InSyncEntry,
+} from '../../guest/in-sync.js';
 import { messageOf } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane, PlaneEvent } from '../../ports/data-plane.js';
+import { type DataPlane, entryKinds, type PlaneEvent } from '../../ports/data-plane.js';
 import type { AdoptionOutcome, GuestCallbacks, GuestMark } from '../../ports/guest.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from '../members/peers.js';

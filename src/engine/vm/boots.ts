@@ -5,18 +5,15 @@
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bootModes, BootBackOff, decideBoot } from '../../guest/boot-policy.js';
 import { keepsBootableAt } from '../../guest/bootable-set.js';
-import { decideDisruption } from '../../guest/disruptions.js';
-import type { PowerReason, RecordDisruption } from '../../guest/disruptions.js';
+import { decideDisruption, type PowerReason, type RecordDisruption } from '../../guest/disruptions.js';
 import { countOnOperatorChoice, encodeInSync } from '../../guest/in-sync.js';
 import type { Succession } from '../../guest/succession.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import { type DataPlane, entryKinds, type PlaneProgress } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { MediaOrders } from './media-orders.js';
-import { inSyncOf } from './roster.js';
-import type { Roster, Survey } from './roster.js';
+import { inSyncOf, type Roster, type Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
 

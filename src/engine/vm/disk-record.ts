@@ -5,8 +5,7 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { compareTerms, learnNote } from '../../guest/disk-origin.js';
-import { decideDisruption } from '../../guest/disruptions.js';
-import type { RecordDisruption, RevokeReason } from '../../guest/disruptions.js';
+import { decideDisruption, type RecordDisruption, type RevokeReason } from '../../guest/disruptions.js';
 import { majorityOf } from '../../guest/protection.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskContent, DiskPlace } from '../../lib/disks.js';
@@ -23,8 +22,7 @@ import type { DiskHistory } from '../../wire/disk-history.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { Peers } from '../members/peers.js';
-import { StoreJob } from '../store-job.js';
-import type { StoreJobPorts } from '../store-job.js';
+import { StoreJob, type StoreJobPorts } from '../store-job.js';
 
 export interface DiskRecordOptions {
   readonly self: NodeId;

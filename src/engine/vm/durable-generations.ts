@@ -6,8 +6,7 @@
  * intents since that time cover all writes that the stored generations lack.
  */
 import type { Milliseconds } from '../../consensus/types.js';
-import { commonGeneration } from '../../guest/generations.js';
-import type { DiskGenerations } from '../../guest/generations.js';
+import { commonGeneration, type DiskGenerations } from '../../guest/generations.js';
 import { messageOf } from '../../lib/errors.js';
 import type { CrashRecord } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';

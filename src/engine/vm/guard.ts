@@ -2,22 +2,18 @@
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import type { Observation } from '../../guard/types.js';
 import { HealthCore } from '../../health/core.js';
-import { announcedFaults } from '../../health/faults.js';
-import type { Fault } from '../../health/faults.js';
+import { announcedFaults, type Fault } from '../../health/faults.js';
 import type { Cluster, Decided, HealthEffect, HealthEvent } from '../../health/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
-import { mailTags } from '../../wire/engine-mail.js';
-import type { GuestCondition } from '../../wire/engine-mail.js';
+import { type GuestCondition, mailTags } from '../../wire/engine-mail.js';
 import type { Boots } from './boots.js';
-import { lapseRetries } from './guest-keeper.js';
-import type { GuestKeeper } from './guest-keeper.js';
+import { type GuestKeeper, lapseRetries } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { Peers } from '../members/peers.js';
 import type { Readiness } from './readiness.js';
-import { successors } from './roster.js';
-import type { Survey } from './roster.js';
+import { successors, type Survey } from './roster.js';
 import type { EngineGuardOptions, EngineOptions, EnginePorts } from '../types.js';
 
 /** Options that disable the detection of host and service faults. */

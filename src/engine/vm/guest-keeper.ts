@@ -3,8 +3,7 @@
  * guest's state.
  */
 import type { Milliseconds } from '../../consensus/types.js';
-import { GuestCore } from '../../guest/core.js';
-import type { GuestSummary, VmHistory } from '../../guest/core.js';
+import { GuestCore, type GuestSummary, type VmHistory } from '../../guest/core.js';
 import type { EndReason, FreezeReason, RecordDisruption } from '../../guest/disruptions.js';
 import { guestToShow } from '../../guest/shown-guests.js';
 import type { GuestState, Quarantined } from '../../guest/state.js';

@@ -2,13 +2,11 @@
  * Converts a snapshot of all members' state and the detectors' findings into the input of the health core.
  */
 import type { NodeId } from '../../consensus/types.js';
-import { isInSync, runsAsVm } from '../../guest/rank.js';
-import type { RankedMember } from '../../guest/rank.js';
+import { isInSync, type RankedMember, runsAsVm } from '../../guest/rank.js';
 import { faultsOf } from '../../health/faults.js';
 import type { Cluster, Member } from '../../health/types.js';
 import { noGuest } from '../../wire/engine-mail.js';
-import { isHere } from './roster.js';
-import type { Survey } from './roster.js';
+import { isHere, type Survey } from './roster.js';
 
 export interface Findings {
   readonly primary: NodeId | null;

@@ -12,8 +12,7 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { isInSync } from '../../guest/rank.js';
-import { awaitsHotPlug } from '../../guest/shape.js';
-import type { ShapeOrder } from '../../guest/shape.js';
+import { awaitsHotPlug, type ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, messageOf } from '../../lib/errors.js';
 import type { SharedRecord } from '../members/shared-record.js';

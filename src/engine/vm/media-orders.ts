@@ -2,8 +2,7 @@
  * Commits changes of the VM's CD-ROM images on a primary, and ties a rescue image to one boot. Each member
  * then applies them (src/engine/sessions/machine-change.ts).
  */
-import { mediaWith } from '../../guest/media.js';
-import type { Media, MediaOrder } from '../../guest/media.js';
+import { type Media, type MediaOrder, mediaWith } from '../../guest/media.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 import type { MachineChange } from '../sessions/machine-change.js';

@@ -6,28 +6,24 @@ import {
   changed,
   isConfirmed,
   isMade,
+  type MemberChange,
   memberNamed,
   refusalOf,
   restated,
   seatsOf,
 } from '../../consensus/membership.js';
-import type { MemberChange } from '../../consensus/membership.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
-import { removalObstacle } from '../../guest/member-changes.js';
-import type { Transition } from '../../guest/member-changes.js';
+import { removalObstacle, type Transition } from '../../guest/member-changes.js';
 import { majorityOf } from '../../guest/protection.js';
-import { isRunning } from '../../guest/verdict.js';
-import type { Verdict } from '../../guest/verdict.js';
+import { isRunning, type Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
-import { compareVersions } from '../../wire/membership.js';
-import type { Membership } from '../../wire/membership.js';
+import { compareVersions, type Membership } from '../../wire/membership.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
-import { changeTimeoutMs } from '../deadlines.js';
-import type { FsyncTimes } from '../deadlines.js';
+import { changeTimeoutMs, type FsyncTimes } from '../deadlines.js';
 import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
 import type { SharedMembership } from '../members/shared-membership.js';

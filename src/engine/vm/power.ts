@@ -3,18 +3,20 @@
  * stops the guests of all members.
  */
 import type { Milliseconds } from '../../consensus/types.js';
-import { decideDisruption } from '../../guest/disruptions.js';
-import type { DisruptionRecord, PowerReason, RecordDisruption } from '../../guest/disruptions.js';
-import { desiredIn } from '../../guest/record.js';
-import type { PowerOrder } from '../../guest/record.js';
+import {
+  decideDisruption,
+  type DisruptionRecord,
+  type PowerReason,
+  type RecordDisruption,
+} from '../../guest/disruptions.js';
+import { desiredIn, type PowerOrder } from '../../guest/record.js';
 import type { DesiredState, HaltCause } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { Boots, LeadingFacts } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
-import { stayingInSync } from './roster.js';
-import type { Roster } from './roster.js';
+import { type Roster, stayingInSync } from './roster.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 

@@ -5,14 +5,12 @@
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
 import { LanLink } from '../../guest/lan-link.js';
-import { cutMembers, deadLinks } from '../../guest/peer-links.js';
-import type { DeadLink } from '../../guest/peer-links.js';
+import { cutMembers, type DeadLink, deadLinks } from '../../guest/peer-links.js';
 import { faultsOf, stallOf, unreadyTexts } from '../../health/faults.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
-import { memberFaults } from '../../wire/engine-mail.js';
-import type { GuestReport, HostReport, MemberFault } from '../../wire/engine-mail.js';
+import { type GuestReport, type HostReport, type MemberFault, memberFaults } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { Adoption } from './adoption.js';
 import type { CheckpointTest } from './checkpoint-test.js';

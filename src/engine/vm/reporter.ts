@@ -4,8 +4,7 @@
  */
 import type { Milliseconds } from '../../consensus/types.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import { encodeGuestReport } from '../../wire/engine-mail.js';
-import type { GuestReport } from '../../wire/engine-mail.js';
+import { encodeGuestReport, type GuestReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from '../members/peers.js';

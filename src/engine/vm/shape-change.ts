@@ -2,8 +2,16 @@
  * Commits changes of the VM's shape (memory, vCPUs, disks and NICs) on a primary. The rules are in
  * src/guest/shape.ts.
  */
-import { awaitsHotPlug, hotPlugOrder, orderBeforeBoot, orderOf, pendingShape } from '../../guest/shape.js';
-import type { OrderBody, Shape, ShapeOrder } from '../../guest/shape.js';
+import {
+  awaitsHotPlug,
+  hotPlugOrder,
+  orderBeforeBoot,
+  type OrderBody,
+  orderOf,
+  pendingShape,
+  type Shape,
+  type ShapeOrder,
+} from '../../guest/shape.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 

@@ -3,10 +3,8 @@
  * gets a no-op entry as a probe.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { VoteLags } from '../../guest/vote-lag.js';
-import type { Voter } from '../../guest/vote-lag.js';
-import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import { VoteLags, type Voter } from '../../guest/vote-lag.js';
+import { type DataPlane, entryKinds, type PlaneProgress } from '../../ports/data-plane.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { EnginePorts, ReadinessOptions } from '../types.js';
 import type { LeadingFacts } from './boots.js';

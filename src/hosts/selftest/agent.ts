@@ -5,11 +5,9 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { openPlace } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, openPlace } from '../../api/directory/cluster.js';
 import { guestIdentity } from '../../api/host/guest-identity.js';
-import { daemonProcess, stopCluster } from '../../api/host/lifecycle.js';
-import type { Say } from '../../api/host/lifecycle.js';
+import { daemonProcess, type Say, stopCluster } from '../../api/host/lifecycle.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { findGuestProcesses } from '../../lib/guest-processes.js';
 import { signalProcess } from '../../lib/process-identity.js';
@@ -21,10 +19,8 @@ import { removeClusterFiles } from '../removal.js';
 import { arriving } from '../requests.js';
 import { hostedClusters } from '../unit.js';
 import { makeNetwork, openClientSocket, removeNetwork } from './network.js';
-import { thisPlatform } from './platform.js';
-import type { Platform } from './platform.js';
-import { Relay } from './relay.js';
-import type { Relayed } from './relay.js';
+import { type Platform, thisPlatform } from './platform.js';
+import { Relay, type Relayed } from './relay.js';
 import { testVm } from './test-vm.js';
 
 interface Charge {

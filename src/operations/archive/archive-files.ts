@@ -1,6 +1,5 @@
 /** The files of a backup: what goes beside the disk images, their manifest, and their checksums. */
-import { existsSync, lstatSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { existsSync, lstatSync, readFileSync, rmSync, type Stats, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import type { Attachment } from '../../adapters/archive/archive-send.js';
@@ -8,27 +7,23 @@ import { refuseExisting } from '../../adapters/archive/archive-staging.js';
 import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
 import {
+  type BackupDescription,
+  type BackupManifest,
   formatManifest,
+  type ImageFormat,
+  type ManifestFile,
   manifestSuffix,
   parseManifest,
   partsOf,
   portableVm,
 } from '../../api/archive/manifest.js';
-import type {
-  BackupDescription,
-  BackupManifest,
-  ImageFormat,
-  ManifestFile,
-} from '../../api/archive/manifest.js';
-import { mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
 import { isRecord } from '../../api/schema.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import { digestsOf, wholeFile } from './digests.js';
-import type { Digests } from './digests.js';
+import { type Digests, digestsOf, wholeFile } from './digests.js';
 import type { Work } from './work.js';
 
 export interface ArchiveContents {

@@ -6,21 +6,24 @@ import type { Writable } from 'node:stream';
 
 import { examineStopped } from '../../adapters/disks/stopped-disks.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
-import { sendArchive } from '../../adapters/archive/archive-send.js';
-import type { Attachment, SendPlan } from '../../adapters/archive/archive-send.js';
+import { type Attachment, sendArchive, type SendPlan } from '../../adapters/archive/archive-send.js';
 import type { ArchiveSource } from '../../adapters/archive/archive-snapshot.js';
 import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
-import { partsOf } from '../../api/archive/manifest.js';
-import type { Consistency } from '../../api/archive/manifest.js';
-import { nodeNamed, openPlace } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type Consistency, partsOf } from '../../api/archive/manifest.js';
+import { type ClusterPlace, nodeNamed, openPlace } from '../../api/directory/cluster.js';
 import { parseConfig } from '../../api/config/config.js';
 import { storedRecord } from '../../api/directory/stored-record.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { baseGeneration, changesSince, isDiskHistory, unknownHistory } from '../../guest/disk-changes.js';
-import type { Branch, DiskChanges, DiskHistory } from '../../guest/disk-changes.js';
-import { diskOrigin } from '../../guest/schedule.js';
-import type { DiskOrigin } from '../../guest/schedule.js';
+import {
+  baseGeneration,
+  type Branch,
+  changesSince,
+  type DiskChanges,
+  type DiskHistory,
+  isDiskHistory,
+  unknownHistory,
+} from '../../guest/disk-changes.js';
+import { diskOrigin, type DiskOrigin } from '../../guest/schedule.js';
 import type { Host } from '../../hosts/host.js';
 import { backupSource } from '../../hosts/local-host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -1,6 +1,5 @@
 /** Reads a replica on another host, by `falcon backup --stream` over ssh. */
-import { Readable } from 'node:stream';
-import type { Writable } from 'node:stream';
+import { Readable, type Writable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 
 import { Channel } from '../../hosts/channel.js';

@@ -8,8 +8,7 @@ import {
 } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';

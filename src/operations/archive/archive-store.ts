@@ -1,31 +1,28 @@
 /** Turns a backup stream into files, which get their names only when all are complete. */
 import { copyFileSync, existsSync, linkSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { PassThrough } from 'node:stream';
-import type { Readable, Writable } from 'node:stream';
+import { PassThrough, type Readable, type Writable } from 'node:stream';
 
 import { BackupStaging } from '../../adapters/archive/archive-staging.js';
-import { receiveBackup } from '../../adapters/archive/archive-stream.js';
-import type { StreamHead } from '../../adapters/archive/archive-stream.js';
+import { receiveBackup, type StreamHead } from '../../adapters/archive/archive-stream.js';
 import type { DeltaSource } from '../../adapters/archive/delta-reference.js';
 import { asArchiveError } from '../../adapters/archive/disk-archive.js';
-import { rawWriter } from '../../adapters/archive/image-writer.js';
-import type { ImageWriter, qcow2Writer } from '../../adapters/archive/image-writer.js';
-import { checkDescription, historySuffix, partsOf } from '../../api/archive/manifest.js';
-import type {
-  BackupDescription,
-  BackupManifest,
-  Consistency,
-  ImageFormat,
+import { type ImageWriter, type qcow2Writer, rawWriter } from '../../adapters/archive/image-writer.js';
+import {
+  type BackupDescription,
+  type BackupManifest,
+  checkDescription,
+  type Consistency,
+  historySuffix,
+  type ImageFormat,
+  partsOf,
 } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import { freeTargets, writeManifest } from './archive-files.js';
-import type { PointFields } from './archive-files.js';
+import { freeTargets, type PointFields, writeManifest } from './archive-files.js';
 import type { Digests } from './digests.js';
-import { checkOfFile, readChecks, updateChecks } from './point-records.js';
-import type { Check } from './point-records.js';
+import { type Check, checkOfFile, readChecks, updateChecks } from './point-records.js';
 import { freeBytes } from './repository-directory.js';
 import type { Work } from './work.js';
 

@@ -1,25 +1,25 @@
 /** All that is known of a repository's points without reading their images. It reads each manifest once, and no damaged file makes it fail. */
-import { lstatSync, readdirSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { lstatSync, readdirSync, type Stats } from 'node:fs';
 import { join } from 'node:path';
 
 import { backingOf } from '../../adapters/archive/qcow2-layer.js';
-import { manifestSuffix } from '../../api/archive/manifest.js';
-import type { BackupManifest } from '../../api/archive/manifest.js';
+import { type BackupManifest, manifestSuffix } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
-import { byName, checksumFault, sizeFault } from './archive-files.js';
-import type { ExpectedFile } from './archive-files.js';
+import { byName, checksumFault, type ExpectedFile, sizeFault } from './archive-files.js';
 import { deriveTimings } from './derived-timing.js';
-import { damagedSuffix, expiredSuffix, labelInfix, readChecks } from './point-records.js';
-import type { Check, Checks } from './point-records.js';
-import { awaitedBy, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
-import type { PointChoice } from './points.js';
+import {
+  type Check,
+  type Checks,
+  damagedSuffix,
+  expiredSuffix,
+  labelInfix,
+  readChecks,
+} from './point-records.js';
+import { awaitedBy, manifestOf, type PointChoice, pointOfName, timeOfName, trimmedText } from './points.js';
 import type { Layer } from './prune-plan.js';
-import { isOwnPoint, ownerOf } from './repository-directory.js';
-import type { Owner } from './repository-directory.js';
-import { firstTiming, repositoryTime } from './retention.js';
-import type { Timed } from './retention.js';
+import { isOwnPoint, type Owner, ownerOf } from './repository-directory.js';
+import { firstTiming, repositoryTime, type Timed } from './retention.js';
 
 export interface PointFile extends ExpectedFile {
   /** The name of its point. */

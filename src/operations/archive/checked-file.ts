@@ -1,6 +1,5 @@
 /** An open file of a point, whose parts (digests.ts) are verified once each, when they are first needed. */
-import { lstatSync, statSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { lstatSync, type Stats, statSync } from 'node:fs';
 import { basename } from 'node:path';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
@@ -11,10 +10,8 @@ import { FalconError } from '../../lib/errors.js';
 import { checksumFault, sizeFault } from './archive-files.js';
 import type { PointFile } from './catalog.js';
 import { markDamaged } from './damage-markers.js';
-import { digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';
-import type { Contents } from './digests.js';
-import { unrecordedWarning } from './point-records.js';
-import type { Check } from './point-records.js';
+import { type Contents, digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';
+import { type Check, unrecordedWarning } from './point-records.js';
 import type { Context } from './verifier.js';
 
 export class CheckedFile implements ImageGuard {

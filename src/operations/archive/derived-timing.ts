@@ -4,8 +4,7 @@
  */
 import type { Timing } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
-import { repositoryTime, timingAfter } from './retention.js';
-import type { Timed } from './retention.js';
+import { repositoryTime, type Timed, timingAfter } from './retention.js';
 
 export interface StoredPoint {
   readonly at: number;

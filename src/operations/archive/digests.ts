@@ -6,8 +6,7 @@ import { createHash } from 'node:crypto';
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
-import { overlap } from '../../adapters/archive/qcow2-chain.js';
-import type { Advance } from '../../adapters/archive/qcow2-chain.js';
+import { type Advance, overlap } from '../../adapters/archive/qcow2-chain.js';
 import type { FileDigest } from '../../api/archive/manifest.js';
 import { mebibyte } from '../../lib/disks.js';
 import { errnoOf } from '../../lib/errors.js';

@@ -2,8 +2,7 @@
  * The files of a backup in a directory that another user may change at any moment. Each is opened once, and never through a
  * symbolic link. Readers, child processes included, get a path below /proc that leads to the open file.
  */
-import { closeSync, constants, fstatSync, openSync, realpathSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { closeSync, constants, fstatSync, openSync, realpathSync, type Stats } from 'node:fs';
 import { basename, join } from 'node:path';
 
 import { Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';

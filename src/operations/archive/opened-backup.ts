@@ -2,8 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
-import { manifestSuffix } from '../../api/archive/manifest.js';
-import type { BackupManifest } from '../../api/archive/manifest.js';
+import { type BackupManifest, manifestSuffix } from '../../api/archive/manifest.js';
 import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
@@ -14,13 +13,10 @@ import { Catalog } from './catalog.js';
 import { OpenedArchive } from './opened-archive.js';
 import type { RepositoryPlace } from './point-commands.js';
 import { openPoint } from './point-link.js';
-import { manifestOf } from './points.js';
-import type { PointChoice } from './points.js';
+import { manifestOf, type PointChoice } from './points.js';
 import { whileUnpruned } from './repository-directory.js';
-import { verifiedSource } from './restore-source.js';
-import type { RestoreSource } from './restore-source.js';
-import { salvagedSource } from './salvage.js';
-import type { Doubt } from './salvage.js';
+import { type RestoreSource, verifiedSource } from './restore-source.js';
+import { type Doubt, salvagedSource } from './salvage.js';
 import { locatePoint } from './vm-points.js';
 import { Work } from './work.js';
 

@@ -13,24 +13,19 @@ import {
   decompress,
   encodeDelta,
   pageDigests,
+  type Piece,
 } from '../../adapters/archive/page-delta.js';
-import type { Piece } from '../../adapters/archive/page-delta.js';
-import { formatManifest, parseManifest } from '../../api/archive/manifest.js';
-import type { BackupManifest } from '../../api/archive/manifest.js';
-import { isDiskHistory } from '../../guest/disk-changes.js';
-import type { DiskHistory } from '../../guest/disk-changes.js';
+import { type BackupManifest, formatManifest, parseManifest } from '../../api/archive/manifest.js';
+import { type DiskHistory, isDiskHistory } from '../../guest/disk-changes.js';
 import type { Channel } from '../../hosts/channel.js';
 import { bounds } from '../../lib/bounds.js';
 import { ChunkReader } from '../../lib/chunk-reader.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { backupFailureOf } from './archive-remote.js';
-import { startAtRepository } from './point-commands.js';
-import type { RepositoryPlace } from './point-commands.js';
-import { pointChunkBytes, PointReader } from './point-reader.js';
-import type { PointSource } from './point-reader.js';
-import { choiceWords } from './points.js';
-import type { PointChoice } from './points.js';
+import { type RepositoryPlace, startAtRepository } from './point-commands.js';
+import { pointChunkBytes, PointReader, type PointSource } from './point-reader.js';
+import { choiceWords, type PointChoice } from './points.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
 import { StoredPoint } from './stored-point.js';
 import type { Context } from './verifier.js';

@@ -10,15 +10,13 @@ import { basename, dirname, join } from 'node:path';
 
 import { mergedBytes, mergeLayers } from '../../adapters/archive/qcow2-chain.js';
 import { withLayers } from '../../adapters/archive/qcow2-layer.js';
-import { formatManifest, manifestSuffix } from '../../api/archive/manifest.js';
-import type { ManifestFile } from '../../api/archive/manifest.js';
+import { formatManifest, type ManifestFile, manifestSuffix } from '../../api/archive/manifest.js';
 import { forceFile, syncDirectory } from '../../lib/forced-file.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 import { digestsOf, wholeFile } from './digests.js';
 import { checkOfFile, tryRemove, updateChecks } from './point-records.js';
 import { backingName, hasNextInForce, manifestOf, nextManifestSuffix } from './points.js';
-import { bytesOf } from './prune-plan.js';
-import type { Run } from './prune-plan.js';
+import { bytesOf, type Run } from './prune-plan.js';
 import { replaceRecord, scratchFiles } from './repository-directory.js';
 import type { Work } from './work.js';
 

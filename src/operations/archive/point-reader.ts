@@ -2,10 +2,8 @@
 import { open } from 'node:fs/promises';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
-import { differingPieces } from '../../adapters/archive/page-delta.js';
-import type { Piece } from '../../adapters/archive/page-delta.js';
-import { chunksOf, divide } from '../../adapters/archive/ranges.js';
-import type { Division } from '../../adapters/archive/ranges.js';
+import { differingPieces, type Piece } from '../../adapters/archive/page-delta.js';
+import { chunksOf, divide, type Division } from '../../adapters/archive/ranges.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { assert } from '../../lib/assert.js';

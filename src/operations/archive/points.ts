@@ -7,14 +7,16 @@ import { lstatSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { backingOf } from '../../adapters/archive/qcow2-layer.js';
-import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
-import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
-import { isDiskHistory } from '../../guest/disk-changes.js';
-import type { DiskHistory } from '../../guest/disk-changes.js';
+import {
+  type BackupManifest,
+  historySuffix,
+  type ManifestFile,
+  manifestSuffix,
+} from '../../api/archive/manifest.js';
+import { type DiskHistory, isDiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { byName, readManifest } from './archive-files.js';
-import type { ExpectedFile } from './archive-files.js';
+import { byName, type ExpectedFile, readManifest } from './archive-files.js';
 
 /** The manifest that a point will have once pruning has replaced one of its images. */
 export const nextManifestSuffix = `${manifestSuffix}.next`;

@@ -22,13 +22,10 @@ import {
 } from './point-records.js';
 import { trimRun } from './point-trim.js';
 import { nextManifestSuffix } from './points.js';
-import { allMerges, bytesOf, dueMerges, runsOf, unneeded } from './prune-plan.js';
-import type { Run } from './prune-plan.js';
+import { allMerges, bytesOf, dueMerges, type Run, runsOf, unneeded } from './prune-plan.js';
 import { closedMarker, freeBytes, isLackOfRoom } from './repository-directory.js';
-import { expired } from './retention.js';
-import type { Retention } from './retention.js';
-import { Verifier } from './verifier.js';
-import type { Context } from './verifier.js';
+import { expired, type Retention } from './retention.js';
+import { type Context, Verifier } from './verifier.js';
 
 /** Only a manifest proves that files are a point of this repository. One with a label never expires. */
 export function expiredBy(

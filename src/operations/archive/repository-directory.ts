@@ -14,12 +14,9 @@ import { basename, dirname, join } from 'node:path';
 
 import { z } from 'zod';
 
-import { takeLock } from '../../adapters/lock.js';
-import type { Lock } from '../../adapters/lock.js';
-import { manifestSuffix } from '../../api/archive/manifest.js';
-import type { BackupManifest } from '../../api/archive/manifest.js';
-import { machineIdentity } from '../../api/archive/repository-state.js';
-import type { MachineIdentity } from '../../api/archive/repository-state.js';
+import { type Lock, takeLock } from '../../adapters/lock.js';
+import { type BackupManifest, manifestSuffix } from '../../api/archive/manifest.js';
+import { machineIdentity, type MachineIdentity } from '../../api/archive/repository-state.js';
 import type { Ownership } from '../../guest/tenure.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';

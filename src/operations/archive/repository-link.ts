@@ -3,8 +3,7 @@
  * then progress and the digests for deltas, and last the result. Its input is the backup stream, or nothing if the sender only checks.
  */
 import { once } from 'node:events';
-import { PassThrough } from 'node:stream';
-import type { Readable, Writable } from 'node:stream';
+import { PassThrough, type Readable, type Writable } from 'node:stream';
 
 import { z } from 'zod';
 
@@ -20,8 +19,13 @@ import { backupFailureOf } from './archive-remote.js';
 import { retentionWords, startAtRepository } from './point-commands.js';
 import { digestsAsJson, digestsSchema } from './digest-channel.js';
 import { noticeSchema, relayNotice, remoteContext } from './remote-notices.js';
-import { baseSchema, openRepository } from './repository.js';
-import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
+import {
+  baseSchema,
+  openRepository,
+  type OpenRepository,
+  type Received,
+  type RepositoryOrder,
+} from './repository.js';
 import type { Context } from './verifier.js';
 
 /** A login shell may print something, too. */

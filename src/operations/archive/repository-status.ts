@@ -8,15 +8,12 @@ import type { RepositoryState, StateRequest } from '../../api/archive/repository
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { formatDuration } from '../../lib/units.js';
-import { Catalog } from './catalog.js';
-import type { Point } from './catalog.js';
-import { startAtRepository } from './point-commands.js';
-import type { RepositoryPlace } from './point-commands.js';
+import { Catalog, type Point } from './catalog.js';
+import { type RepositoryPlace, startAtRepository } from './point-commands.js';
 import { pointOfName } from './points.js';
 import { expiredBy } from './prune.js';
 import { changeOwner, closedMarker, ownerOf, ownershipOf } from './repository-directory.js';
-import { changePolicy, readPolicy } from './repository-policy.js';
-import type { Policy } from './repository-policy.js';
+import { changePolicy, type Policy, readPolicy } from './repository-policy.js';
 
 /** Errors: those of `answerRequest`, HOST_UNREACHABLE, VERSION_MISMATCH. */
 export async function repositoryStatus(

@@ -10,16 +10,13 @@ import { recoverStaging } from '../../adapters/archive/archive-staging.js';
 import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
 import type { qcow2Writer } from '../../adapters/archive/image-writer.js';
 import type { MachineIdentity } from '../../api/archive/repository-state.js';
-import { isDiskHistory } from '../../guest/disk-changes.js';
-import type { DiskHistory } from '../../guest/disk-changes.js';
+import { type DiskHistory, isDiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { sleep } from '../../lib/time.js';
 import { byName } from './archive-files.js';
-import { storeArchive } from './archive-store.js';
-import type { Destination, Stored } from './archive-store.js';
-import { Catalog } from './catalog.js';
-import type { Point } from './catalog.js';
+import { type Destination, storeArchive, type Stored } from './archive-store.js';
+import { Catalog, type Point } from './catalog.js';
 import { damagedChainFile } from './damage-markers.js';
 import { describePoints, usedBytes } from './point-list.js';
 import { labelInfix, setMarker, tryRemove } from './point-records.js';
@@ -36,10 +33,8 @@ import {
   requireOwner,
 } from './repository-directory.js';
 import { changePolicy, readPolicy } from './repository-policy.js';
-import { longerOf, timingAfter } from './retention.js';
-import type { Retention } from './retention.js';
-import { Verifier } from './verifier.js';
-import type { Context } from './verifier.js';
+import { longerOf, type Retention, timingAfter } from './retention.js';
+import { type Context, Verifier } from './verifier.js';
 
 export interface RepositoryOrder {
   readonly cluster: string;

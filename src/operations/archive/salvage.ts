@@ -2,26 +2,34 @@
 import { readdirSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { clusterBytes } from '../../adapters/archive/archive-filter.js';
-import type { Range } from '../../adapters/archive/archive-filter.js';
-import { appendRange, doubtfulRanges } from '../../adapters/archive/qcow2-chain.js';
-import type { DamagedLayer } from '../../adapters/archive/qcow2-chain.js';
+import { clusterBytes, type Range } from '../../adapters/archive/archive-filter.js';
+import { appendRange, type DamagedLayer, doubtfulRanges } from '../../adapters/archive/qcow2-chain.js';
 import { Qcow2Disk } from '../../adapters/archive/qcow2-disk.js';
-import { backingOf, Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';
-import type { Geometry } from '../../adapters/archive/qcow2-layer.js';
-import { partsOf } from '../../api/archive/manifest.js';
-import type { BackupManifest, BackupPart, ManifestFile } from '../../api/archive/manifest.js';
+import { backingOf, type Geometry, Qcow2Layer } from '../../adapters/archive/qcow2-layer.js';
+import {
+  type BackupManifest,
+  type BackupPart,
+  type ManifestFile,
+  partsOf,
+} from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { orNull } from '../../lib/optional-file.js';
 import { formatBytes } from '../../lib/units.js';
-import { checksumFault } from './archive-files.js';
-import type { ExpectedFile } from './archive-files.js';
+import { checksumFault, type ExpectedFile } from './archive-files.js';
 import { partDigest, partRanges, unlessUnreadable } from './digests.js';
 import { readChecks } from './point-records.js';
 import { manifestOf, pointOfName } from './points.js';
-import { isIntact, sizeFaultAt, stepOf, writeQcow2, writeRaw } from './restore-source.js';
-import type { DiskTarget, Reader, RestoreSource } from './restore-source.js';
+import {
+  type DiskTarget,
+  isIntact,
+  type Reader,
+  type RestoreSource,
+  sizeFaultAt,
+  stepOf,
+  writeQcow2,
+  writeRaw,
+} from './restore-source.js';
 
 export interface Doubt {
   /** Such as `disk system` or `kernel`. */

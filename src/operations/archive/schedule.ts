@@ -3,15 +3,12 @@ import { isDeepStrictEqual } from 'node:util';
 
 import type { AdminInput } from '../../api/admin/admin-requests.js';
 import { askRepository } from '../../api/archive/ask-repository.js';
-import { keepingOf, retentionIn } from '../../api/archive/repository-state.js';
-import type { RepositoryState } from '../../api/archive/repository-state.js';
-import { formatTarget, parseTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { keepingOf, type RepositoryState, retentionIn } from '../../api/archive/repository-state.js';
+import { type ArchiveTarget, formatTarget, parseTarget } from '../../api/archive/target.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { fitsDays } from '../../guest/schedule.js';
-import type { Schedule } from '../../guest/schedule.js';
+import { fitsDays, type Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../lib/progress.js';
@@ -26,8 +23,7 @@ import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.j
 import { patientStatus } from './archive-source.js';
 import { expiryText } from './prune.js';
 import { repositoryStatus } from './repository-status.js';
-import { longerOf } from './retention.js';
-import type { Retention } from './retention.js';
+import { longerOf, type Retention } from './retention.js';
 
 /** null: as it is, or the default. */
 export interface ScheduleChange {

@@ -5,8 +5,7 @@ import { isSnapshotRepository } from '../../api/archive/snapshot-paths.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Catalog } from './catalog.js';
 import { removePoints } from './point-commands.js';
-import { describePoints, reportSchema } from './point-list.js';
-import type { PointReport } from './point-list.js';
+import { describePoints, type PointReport, reportSchema } from './point-list.js';
 import { labelInfix, setMarker, tryRemove } from './point-records.js';
 import { isLackOfRoom, isRepository } from './repository-directory.js';
 import {
@@ -16,9 +15,9 @@ import {
   indexSchema,
   mergeIndexes,
   readIndex,
+  type SnapshotIndex,
   withPoints,
 } from './snapshot-index.js';
-import type { SnapshotIndex } from './snapshot-index.js';
 
 export const storeStateSchema = z.object({
   /** It includes all intact `points`. */

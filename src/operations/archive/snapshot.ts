@@ -1,9 +1,7 @@
 /** Snapshots are named points. They go to the schedule's repository, or else to the VM's own, of which each server has a copy. */
-import { formatTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { type ArchiveTarget, formatTarget } from '../../api/archive/target.js';
 import { dayMs } from '../../guest/schedule.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
@@ -13,14 +11,20 @@ import { monotonicMs, sleep } from '../../lib/time.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Output } from '../output.js';
 import { backUp } from './archive.js';
-import { listPoints } from './point-commands.js';
-import type { RepositoryPlace } from './point-commands.js';
+import { listPoints, type RepositoryPlace } from './point-commands.js';
 import type { PointReport } from './point-list.js';
 import { requirePointLabel } from './points.js';
 import type { RepositoryOrder } from './repository.js';
 import { indexOfEntries } from './snapshot-index.js';
-import { isBusy, readStores, shareIndex, storesOf, syncStores } from './snapshot-sync.js';
-import type { Store, Stores } from './snapshot-sync.js';
+import {
+  isBusy,
+  readStores,
+  shareIndex,
+  type Store,
+  type Stores,
+  storesOf,
+  syncStores,
+} from './snapshot-sync.js';
 import { warnOfLagging } from './vm-point-commands.js';
 import { isScheduledTarget, readVmPoints, requireFreeName, scheduledRepository } from './vm-points.js';
 

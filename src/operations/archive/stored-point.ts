@@ -5,22 +5,18 @@
 import { open } from 'node:fs/promises';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
-import { differingPieces } from '../../adapters/archive/page-delta.js';
-import type { Piece } from '../../adapters/archive/page-delta.js';
+import { differingPieces, type Piece } from '../../adapters/archive/page-delta.js';
 import { Qcow2Disk } from '../../adapters/archive/qcow2-disk.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { Serial } from '../../lib/serial.js';
-import { Catalog } from './catalog.js';
-import type { Point, PointFile } from './catalog.js';
+import { Catalog, type Point, type PointFile } from './catalog.js';
 import { CheckedFile, checkedImage } from './checked-file.js';
 import { OpenedArchive } from './opened-archive.js';
-import { sizeOfFile } from './point-reader.js';
-import type { PointSource } from './point-reader.js';
-import { historyOf } from './points.js';
-import type { PointChoice } from './points.js';
+import { type PointSource, sizeOfFile } from './point-reader.js';
+import { historyOf, type PointChoice } from './points.js';
 import { whileUnpruned } from './repository-directory.js';
 import type { Context } from './verifier.js';
 

@@ -6,8 +6,14 @@ import { sizeFault } from './archive-files.js';
 import type { Catalog, PointFile } from './catalog.js';
 import { markDamaged } from './damage-markers.js';
 import { digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';
-import { checkOfFile, damagedSuffix, tryRemove, unrecordedWarning, updateChecks } from './point-records.js';
-import type { Check } from './point-records.js';
+import {
+  type Check,
+  checkOfFile,
+  damagedSuffix,
+  tryRemove,
+  unrecordedWarning,
+  updateChecks,
+} from './point-records.js';
 import { bytesOf } from './prune-plan.js';
 import type { Work } from './work.js';
 

@@ -1,19 +1,14 @@
 /** Verifying and removing the points of a VM's list (vm-points.ts), in whichever repositories they are. */
-import { formatTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { type ArchiveTarget, formatTarget } from '../../api/archive/target.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import type { Output } from '../output.js';
-import { removeAt, verifyAt } from './point-commands.js';
-import type { RemoveParams, VerifyParams } from './point-commands.js';
+import { removeAt, type RemoveParams, verifyAt, type VerifyParams } from './point-commands.js';
 import type { PointReport } from './point-list.js';
-import { emptyIndex, indexOfEntries } from './snapshot-index.js';
-import type { SnapshotIndex } from './snapshot-index.js';
-import { shareIndex, syncStores } from './snapshot-sync.js';
-import type { Stores } from './snapshot-sync.js';
-import { choosePoint, formerKey, readVmPoints, warnOfUnread } from './vm-points.js';
-import type { VmPoints } from './vm-points.js';
+import { emptyIndex, indexOfEntries, type SnapshotIndex } from './snapshot-index.js';
+import { shareIndex, type Stores, syncStores } from './snapshot-sync.js';
+import { choosePoint, formerKey, readVmPoints, type VmPoints, warnOfUnread } from './vm-points.js';
 
 export function warnOfLagging({ failures }: Stores, output: Output): void {
   for (const [{ name, role }, { detail }] of failures)

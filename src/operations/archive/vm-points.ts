@@ -2,26 +2,19 @@
  * The one list of a VM's points: those of its schedule's repository, of the repositories of earlier schedules, and of its own,
  * of which each server has a copy. Every command that takes a VM and a point looks it up here.
  */
-import { formatTarget, parseTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
-import { later } from '../../guest/schedule.js';
-import type { FormerRepository } from '../../guest/schedule.js';
+import { type ArchiveTarget, formatTarget, parseTarget } from '../../api/archive/target.js';
+import { type FormerRepository, later } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
 import type { Output } from '../output.js';
-import { listPoints } from './point-commands.js';
-import type { RepositoryPlace } from './point-commands.js';
-import { reportSchema } from './point-list.js';
-import type { PointReport } from './point-list.js';
-import { timeOfName } from './points.js';
-import type { PointChoice } from './points.js';
+import { listPoints, type RepositoryPlace } from './point-commands.js';
+import { type PointReport, reportSchema } from './point-list.js';
+import { type PointChoice, timeOfName } from './points.js';
 import { scheduledTarget } from './schedule.js';
-import { copiesOf } from './snapshot-index.js';
-import type { IndexEntry } from './snapshot-index.js';
-import { readStores, storesOf } from './snapshot-sync.js';
-import type { Stores } from './snapshot-sync.js';
+import { copiesOf, type IndexEntry } from './snapshot-index.js';
+import { readStores, type Stores, storesOf } from './snapshot-sync.js';
 
 export interface PointCopy {
   /** A member, or a repository's target. */

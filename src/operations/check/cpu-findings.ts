@@ -3,8 +3,14 @@ import { modelOf } from '../../adapters/qemu/qemu-arguments.js';
 import type { VmConfig } from '../../api/config/vm-config.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
-import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';
-import type { CpuReport, Vcpu } from '../../lib/cpu.js';
+import {
+  cpuMismatch,
+  type CpuReport,
+  dependsOnHost,
+  isVcpu,
+  mismatchAmong,
+  type Vcpu,
+} from '../../lib/cpu.js';
 import { findingOf, type Finding, type Judged } from '../../lib/finding.js';
 
 export class CpuFindings {

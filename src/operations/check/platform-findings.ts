@@ -2,8 +2,7 @@
 import { BlockList, isIP } from 'node:net';
 
 import type { HostFacts } from '../../adapters/host-facts.js';
-import { daemonLauncher } from '../../adapters/host/confinement.js';
-import type { Confinement, FirewallZone } from '../../adapters/host/confinement.js';
+import { type Confinement, daemonLauncher, type FirewallZone } from '../../adapters/host/confinement.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { isTpm } from '../../lib/disks.js';
 import type { Checks, Judged } from '../../lib/finding.js';

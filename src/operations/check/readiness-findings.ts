@@ -1,8 +1,7 @@
 /** The findings of `falcon doctor` on running members that the primary does not count on. */
 import { verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
-import { unreadyTexts } from '../../health/faults.js';
-import type { UnreadyCode } from '../../health/faults.js';
+import { type UnreadyCode, unreadyTexts } from '../../health/faults.js';
 import { findingOf, type Finding } from '../../lib/finding.js';
 import { primaryOf } from '../replicas.js';
 

@@ -18,8 +18,16 @@ import type { Vcpu } from '../../lib/cpu.js';
 import { asFalconError } from '../../lib/errors.js';
 import { basisOf, findingOf, type Finding } from '../../lib/finding.js';
 import { mediaOf } from '../../lib/hardware.js';
-import { allHosts, confinementHere, examineHere, examineMachines, runsHere } from './examine.js';
-import type { Examined, Report, Scope } from './examine.js';
+import {
+  allHosts,
+  confinementHere,
+  type Examined,
+  examineHere,
+  examineMachines,
+  type Report,
+  runsHere,
+  type Scope,
+} from './examine.js';
 
 /** Of a new cluster. */
 export async function rehearseCluster(

@@ -3,8 +3,7 @@ import { chmodSync, copyFileSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { bootDirectory } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { forceFile, writeForced } from '../../lib/forced-file.js';

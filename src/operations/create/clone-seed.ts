@@ -5,18 +5,20 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { partsOf } from '../../api/archive/manifest.js';
-import type { BackupPart } from '../../api/archive/manifest.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { networkConfig, packSeed, seedFiles } from '../../import/cloud-init-seed.js';
-import type { CloudInit, SeedTarget } from '../../import/cloud-init-seed.js';
+import { type BackupPart, partsOf } from '../../api/archive/manifest.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
+import {
+  type CloudInit,
+  networkConfig,
+  packSeed,
+  seedFiles,
+  type SeedTarget,
+} from '../../import/cloud-init-seed.js';
 import type { ImportContext } from '../../import/context.js';
 import { digestOf } from '../../import/digest.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { refuse } from '../../import/refusal.js';
-import { isSeed, readSeed, settingsOf } from '../../import/seed-reader.js';
-import type { SeedFiles } from '../../import/seed-reader.js';
+import { isSeed, readSeed, type SeedFiles, settingsOf } from '../../import/seed-reader.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm, mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';

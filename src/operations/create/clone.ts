@@ -1,8 +1,7 @@
 /** A new identity for a restored VM, so that it can run beside its original. */
 import { randomUUID } from 'node:crypto';
 
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { randomMac } from './import-devices.js';
 

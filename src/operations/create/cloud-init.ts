@@ -4,11 +4,9 @@ import { basename, resolve } from 'node:path';
 
 import { readSshKeys } from '../../import/cloud-init-input.js';
 import type { CloudInit } from '../../import/cloud-init-seed.js';
-import { readUserData } from '../../import/user-data.js';
-import type { UserData } from '../../import/user-data.js';
+import { readUserData, type UserData } from '../../import/user-data.js';
 import { FalconError } from '../../lib/errors.js';
-import { isInNetwork } from '../../lib/typed-values.js';
-import type { HostAddress } from '../../lib/typed-values.js';
+import { type HostAddress, isInNetwork } from '../../lib/typed-values.js';
 
 export interface CloudInitWishes {
   /** Of the cluster. Its name is the default host name. */

@@ -2,8 +2,7 @@
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { bestModel } from '../../lib/cpu-models.js';
-import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';
-import type { CpuSpec, Vcpu } from '../../lib/cpu.js';
+import { cpuMismatch, type CpuSpec, dependsOnHost, isVcpu, mismatchAmong, type Vcpu } from '../../lib/cpu.js';
 import { withoutCpuFeatures } from '../../lib/domain.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Output } from '../output.js';

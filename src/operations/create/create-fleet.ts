@@ -1,6 +1,5 @@
 /** Creating the manager of a fleet: a cluster without a VM. */
-import { describeCluster, makeCluster, rehearseEmpty, settleCluster } from './create.js';
-import type { ClusterSpec } from './create.js';
+import { type ClusterSpec, describeCluster, makeCluster, rehearseEmpty, settleCluster } from './create.js';
 import type { Output } from '../output.js';
 
 /** No client waits for the manager, so it can be slow and leave the CPUs to guests. */

@@ -16,16 +16,12 @@ import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
-import { reservationText } from './cloud-init.js';
-import type { CloudInitRequest } from './cloud-init.js';
+import { type CloudInitRequest, reservationText } from './cloud-init.js';
 import type { ClusterSpec } from './create.js';
-import { fitFlash, noFlash } from './firmware.js';
-import type { Flash } from './firmware.js';
+import { fitFlash, type Flash, noFlash } from './firmware.js';
 import { fitBoot } from './import-boot.js';
-import { checkDisks, defaultMemoryMiB } from './import.js';
-import type { VmChoices } from './import.js';
-import { makeVm, mediumOf } from './new-vm.js';
-import type { VmPlan } from './new-vm.js';
+import { checkDisks, defaultMemoryMiB, type VmChoices } from './import.js';
+import { makeVm, mediumOf, type VmPlan } from './new-vm.js';
 import type { Output } from '../output.js';
 
 export interface CreateParams extends VmChoices {

@@ -5,15 +5,13 @@ import { join } from 'node:path';
 import { secureUefi, uefi, uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
 import type { ImportContext } from '../../import/context.js';
 import { checkImage } from '../../import/image-check.js';
-import { readExtent } from '../../import/qemu-image.js';
-import type { ImageFile } from '../../import/qemu-image.js';
+import { type ImageFile, readExtent } from '../../import/qemu-image.js';
 import type { DiskFile, SourceVm } from '../../import/source-vm.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { tpmDiskOf } from '../../lib/tpm-state.js';
-import { mediumOf } from './new-vm.js';
-import type { Medium } from './new-vm.js';
+import { type Medium, mediumOf } from './new-vm.js';
 
 export interface Flash {
   readonly hardware: Partial<Pick<Hardware, 'uefiVariables' | 'uefiCode' | 'secureBoot'>>;

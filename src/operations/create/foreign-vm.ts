@@ -2,8 +2,7 @@
 import { newHardware } from '../../api/config/hardware-config.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { diskBuses } from '../../lib/disks.js';
-import { isDisplay } from '../../lib/domain.js';
-import type { DomainMachine } from '../../lib/domain.js';
+import { type DomainMachine, isDisplay } from '../../lib/domain.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
 

@@ -3,16 +3,14 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { ImportContext } from '../../import/context.js';
-import { checkImage, inspectBootDisk } from '../../import/image-check.js';
-import type { CheckedImage } from '../../import/image-check.js';
+import { type CheckedImage, checkImage, inspectBootDisk } from '../../import/image-check.js';
 import { convertImage } from '../../import/qemu-image.js';
 import { refuse } from '../../import/refusal.js';
 import type { DirectKernel, DiskFile, Firmware, SourceVm } from '../../import/source-vm.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Cdrom } from '../../lib/hardware.js';
-import { mediumOf } from './new-vm.js';
-import type { Medium } from './new-vm.js';
+import { type Medium, mediumOf } from './new-vm.js';
 
 export interface FittedBoot {
   /** Fields of the `vm` section. */

@@ -8,8 +8,7 @@ import type { Differences } from '../../import/differences.js';
 import type { SourceDisk, SourceNic, SourceVm } from '../../import/source-vm.js';
 import { bounds } from '../../lib/bounds.js';
 import { diskBuses } from '../../lib/disks.js';
-import { usableSlots } from '../../lib/hardware.js';
-import type { Chipset, Hardware, NicModel } from '../../lib/hardware.js';
+import { type Chipset, type Hardware, type NicModel, usableSlots } from '../../lib/hardware.js';
 
 /** The operator's choices override the source; null: as the source has it. */
 export interface DeviceChoices {

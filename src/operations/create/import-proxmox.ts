@@ -10,8 +10,7 @@ import type { CommandLine } from '../../import/libvirt-command-line.js';
 import { readShowcmd } from '../../import/proxmox-command-line.js';
 import { ProxmoxConfig } from '../../import/proxmox-config.js';
 import { readFiltering } from '../../import/proxmox-firewall.js';
-import { readProxmox } from '../../import/proxmox.js';
-import type { ProxmoxVm } from '../../import/proxmox.js';
+import { type ProxmoxVm, readProxmox } from '../../import/proxmox.js';
 import { ProxmoxVolumes } from '../../import/proxmox-volumes.js';
 import { refuse } from '../../import/refusal.js';
 import type { DiskFile } from '../../import/source-vm.js';
@@ -21,14 +20,11 @@ import { FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
 import type { Output } from '../output.js';
 import type { ClusterSpec } from './create.js';
-import { noFlash, ownFlash, readStart, readTpmImage } from './firmware.js';
-import type { Flash } from './firmware.js';
+import { type Flash, noFlash, ownFlash, readStart, readTpmImage } from './firmware.js';
 import { foreignVm } from './foreign-vm.js';
 import { variableStoreBytes } from './import-boot.js';
-import { checkDisks } from './import.js';
-import type { ImportParams } from './import.js';
-import { makeVm, mediumOf, mediumWith } from './new-vm.js';
-import type { Medium, VmPlan } from './new-vm.js';
+import { checkDisks, type ImportParams } from './import.js';
+import { makeVm, type Medium, mediumOf, mediumWith, type VmPlan } from './new-vm.js';
 
 /** The size of a cloud-init drive, which may be a block device or a qcow2 image. */
 const seedBytes = 4 * mebibyte;

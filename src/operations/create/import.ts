@@ -3,8 +3,7 @@ import { existsSync } from 'node:fs';
 
 import { newHardware } from '../../api/config/hardware-config.js';
 import type { ImportContext } from '../../import/context.js';
-import { checkImage, cutInPartitions } from '../../import/image-check.js';
-import type { CheckedImage } from '../../import/image-check.js';
+import { type CheckedImage, checkImage, cutInPartitions } from '../../import/image-check.js';
 import { readImages } from '../../import/inputs.js';
 import type { DiskOverrides } from '../../import/libvirt-disks.js';
 import { readDomain } from '../../import/libvirt.js';
@@ -19,10 +18,8 @@ import { tpmDisk } from '../../lib/tpm-state.js';
 import type { ClusterSpec } from './create.js';
 import { fitFlash, fitTpm, noFlash } from './firmware.js';
 import { fitBoot, fitCdroms } from './import-boot.js';
-import { fitDisk, fitMachine, fitNics } from './import-devices.js';
-import type { DeviceChoices } from './import-devices.js';
-import { makeVm } from './new-vm.js';
-import type { VmPlan } from './new-vm.js';
+import { type DeviceChoices, fitDisk, fitMachine, fitNics } from './import-devices.js';
+import { makeVm, type VmPlan } from './new-vm.js';
 import type { Review } from './review.js';
 import type { Output } from '../output.js';
 

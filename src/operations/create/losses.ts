@@ -4,8 +4,7 @@ import type { Obstacle } from '../../lib/finding.js';
 import { listed } from '../../lib/names.js';
 import { oneLine } from '../../lib/one-line.js';
 import { quoted } from '../../lib/shell.js';
-import { allHosts } from '../check/examine.js';
-import type { Report } from '../check/examine.js';
+import { allHosts, type Report } from '../check/examine.js';
 import type { Output } from '../output.js';
 import { refuseObstacles } from './findings.js';
 

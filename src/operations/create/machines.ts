@@ -1,8 +1,7 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
-import { clusterSizes } from '../../api/config/config.js';
-import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import { type ClusterConfig, clusterSizes, type NodeConfig } from '../../api/config/config.js';
 import { ipAddress, lowerCaseName } from '../../api/fields.js';
 import { routeFrom, surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';
@@ -10,8 +9,7 @@ import { isLoopback } from '../../lib/loopback.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
-import { sharedHosts, sharedHostsText } from '../../lib/host-id.js';
-import type { Placed } from '../../lib/host-id.js';
+import { type Placed, sharedHosts, sharedHostsText } from '../../lib/host-id.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
 import { addressesOf } from '../../paths/pairs.js';
 import type { Output } from '../output.js';

@@ -3,16 +3,14 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { keepLastGood, mediaDirectory, openPlace } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, keepLastGood, mediaDirectory, openPlace } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { refuseIgnored } from '../../api/config/ignored-settings.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { digestOf } from '../../import/digest.js';
 import { Progress } from '../../lib/progress.js';
-import { convertImage } from '../../import/qemu-image.js';
-import type { ImageFile } from '../../import/qemu-image.js';
+import { convertImage, type ImageFile } from '../../import/qemu-image.js';
 import { refuse } from '../../import/refusal.js';
 import { Scratch } from '../../import/scratch.js';
 import type { NamedFile } from '../../import/unpack.js';
@@ -20,6 +18,7 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { requirePrivate } from '../../lib/private.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import {
+  type ClusterSpec,
   describeCluster,
   makeCluster,
   refuseUsed,
@@ -27,9 +26,7 @@ import {
   settleCluster,
   withoutLinks,
 } from './create.js';
-import type { ClusterSpec } from './create.js';
-import { reviewImport } from './review.js';
-import type { Review } from './review.js';
+import { type Review, reviewImport } from './review.js';
 import { dataBytesOf, firstDisks, scratchPlace } from './storage.js';
 import type { Output } from '../output.js';
 

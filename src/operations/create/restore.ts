@@ -3,33 +3,33 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { partsOf } from '../../api/archive/manifest.js';
-import type { BackupManifest, BackupPart } from '../../api/archive/manifest.js';
-import { mediaDirectory, openPlace } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type BackupManifest, type BackupPart, partsOf } from '../../api/archive/manifest.js';
+import { type ClusterPlace, mediaDirectory, openPlace } from '../../api/directory/cluster.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { usesNamespaces } from '../../api/host/lifecycle.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { Progress } from '../../lib/progress.js';
-import { convertImage } from '../../import/qemu-image.js';
-import type { ImageFile } from '../../import/qemu-image.js';
+import { convertImage, type ImageFile } from '../../import/qemu-image.js';
 import { Scratch } from '../../import/scratch.js';
 import { withoutCpuFeatures } from '../../lib/domain.js';
 import { writeForced } from '../../lib/forced-file.js';
-import { withBackup } from '../archive/opened-backup.js';
-import type { BackupChoice, OpenedBackup } from '../archive/opened-backup.js';
+import { type BackupChoice, type OpenedBackup, withBackup } from '../archive/opened-backup.js';
 import type { PointChoice } from '../archive/points.js';
 import type { RestoreSource } from '../archive/restore-source.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { reseed } from './clone-seed.js';
-import { cloneOf } from './clone.js';
-import type { CloneParams } from './clone.js';
-import { describeCluster, makeCluster, refuseUsed, requireHosts, settleCluster } from './create.js';
-import type { ClusterSpec } from './create.js';
+import { cloneOf, type CloneParams } from './clone.js';
+import {
+  type ClusterSpec,
+  describeCluster,
+  makeCluster,
+  refuseUsed,
+  requireHosts,
+  settleCluster,
+} from './create.js';
 import { firstDisks, scratchPlace } from './storage.js';
 import { clusterNameOf } from './vm-name.js';
 import type { Output } from '../output.js';

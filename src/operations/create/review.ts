@@ -4,8 +4,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { Differences } from '../../import/differences.js';
 import { isTpm } from '../../lib/disks.js';
 import type { Output } from '../output.js';
-import { requireConsent } from './losses.js';
-import type { LossConsent } from './losses.js';
+import { type LossConsent, requireConsent } from './losses.js';
 
 export interface Review {
   /** Only the plan is printed. */

@@ -4,8 +4,7 @@ import { join } from 'node:path';
 
 import { dataBytes } from '../../adapters/data-bytes.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { diskPlaces, disksFolder } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, diskPlaces, disksFolder } from '../../api/directory/cluster.js';
 import { isHere } from '../../hosts/launch.js';
 import type { DiskPlace } from '../../lib/disks.js';
 

@@ -1,8 +1,7 @@
 /** The name of a new VM. Commands find a VM by its name, so a second VM with the same one would break them for both. */
 import { basename, resolve } from 'node:path';
 
-import { vmName } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterConfig, vmName } from '../../api/config/config.js';
 import { FalconError } from '../../lib/errors.js';
 import { knownVms, unnamed } from '../known-vms.js';
 import type { Output } from '../output.js';

@@ -6,8 +6,14 @@ import type { CpuHost } from '../../hosts/cpu-host.js';
 import type { HostSession } from '../../hosts/session.js';
 import { sessionWith } from '../../hosts/sessions.js';
 import { bounds } from '../../lib/bounds.js';
-import { cpuMismatch, dependsOnHost, isVcpu } from '../../lib/cpu.js';
-import type { CpuReport, CpuSpec, Vcpu } from '../../lib/cpu.js';
+import {
+  cpuMismatch,
+  type CpuReport,
+  type CpuSpec,
+  dependsOnHost,
+  isVcpu,
+  type Vcpu,
+} from '../../lib/cpu.js';
 import { asFalconError, messageOf } from '../../lib/errors.js';
 import { requireCpu } from '../create/cpu-choice.js';
 import type { Output } from '../output.js';

@@ -9,8 +9,14 @@ import { FalconError } from '../../lib/errors.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered } from '../replicas.js';
-import { dropImages, isOperatorCopy, keepImage, readIso, withImageOnHosts } from './medium-files.js';
-import type { IsoImage } from './medium-files.js';
+import {
+  dropImages,
+  type IsoImage,
+  isOperatorCopy,
+  keepImage,
+  readIso,
+  withImageOnHosts,
+} from './medium-files.js';
 import { findParticipants, untilApplied } from './running-machine.js';
 
 export interface DriveChoice {

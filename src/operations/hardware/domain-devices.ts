@@ -1,10 +1,8 @@
 /** The devices for a new disk or NIC of a VM with a domain's machine. They go behind the others, so the guest renames nothing. */
 import type { DiskConfig } from '../../api/config/vm-config.js';
-import { devicesOf, isNic } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
+import { devicesOf, type DomainMachine, isNic, type Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
-import { comparePositions, domainPosition, isBehindAll } from './guest-order.js';
-import type { Position } from './guest-order.js';
+import { comparePositions, domainPosition, isBehindAll, type Position } from './guest-order.js';
 
 const ahciPorts = 6;
 

@@ -4,12 +4,9 @@
  */
 import { isBuiltInSata, sataPortOf } from '../../adapters/qemu/qemu-devices.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { devicesOf, isNic } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { rootPortOf, slotsOf } from '../../lib/hardware.js';
-import type { Chipset } from '../../lib/hardware.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
+import { devicesOf, type DomainMachine, isNic, type Settings } from '../../lib/domain.js';
+import { type Chipset, rootPortOf, slotsOf } from '../../lib/hardware.js';
 
 /** Compared like words in a dictionary. */
 export type Position = readonly number[];

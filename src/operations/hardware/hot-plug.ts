@@ -1,16 +1,14 @@
 /** Adding a disk or NIC to the running VM (src/engine/vm/hot-plug.ts). */
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { addedDeviceOf, whyNotHotPluggable } from '../../api/directory/hot-plug.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import type { Shape } from '../../guest/shape.js';
 import { isRunning } from '../../guest/verdict.js';
-import { onReplicas } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { onReplicas, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
@@ -21,8 +19,7 @@ import type { Output } from '../output.js';
 import { answered, primaryOf } from '../replicas.js';
 import { checkedText, edited, requireShape } from './reshape.js';
 import { findParticipants, untilApplied } from './running-machine.js';
-import { setResources } from './shape-edits.js';
-import type { ShapeEdit } from './shape-edits.js';
+import { setResources, type ShapeEdit } from './shape-edits.js';
 
 const nextBoot = 'without --now it is added at the next boot';
 

@@ -1,16 +1,13 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
 import { addedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
-import { isLaterOrder, pendingShape } from '../../guest/shape.js';
-import type { Shape, ShapeOrder } from '../../guest/shape.js';
-import { hasMachines, onReplicas } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { isLaterOrder, pendingShape, type Shape, type ShapeOrder } from '../../guest/shape.js';
+import { hasMachines, onReplicas, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { rehearseMachine, type MachineChange } from '../check/rehearsal.js';

@@ -1,21 +1,16 @@
 /** The changes that an operator can make to a VM's shape, each as a function of its configuration. */
 import { randomBytes } from 'node:crypto';
 
-import { diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterPlace, diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { DiskConfig, QemuVmConfig } from '../../api/config/vm-config.js';
+import { cardsOf, type DiskConfig, type QemuVmConfig } from '../../api/config/vm-config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
-import { devicesOf, isNic } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
+import { devicesOf, type DomainMachine, isNic, type Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
-import { slotsOf } from '../../lib/hardware.js';
-import type { NicModel } from '../../lib/hardware.js';
+import { type NicModel, slotsOf } from '../../lib/hardware.js';
 import { listed } from '../../lib/names.js';
 import type { Confirm, Output } from '../output.js';
 import { newDiskDevices, newNicDevices } from './domain-devices.js';

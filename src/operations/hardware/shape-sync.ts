@@ -10,8 +10,7 @@ import { pinnedHardware } from '../../api/config/hardware-config.js';
 import { findDaemon } from '../../api/host/lifecycle.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { shapeOf, withShape } from '../../api/directory/vm-shape.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError } from '../../lib/errors.js';
 

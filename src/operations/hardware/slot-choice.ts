@@ -2,15 +2,14 @@
 import type { DiskConfig } from '../../api/config/vm-config.js';
 import {
   allowedSlots,
+  type Hardware,
   hotPlugPorts,
   pciPlaceOf,
   rootPortOf,
   rootPortSlots,
   slotsOf,
 } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
-import { comparePositions, isBehindAll, slotPosition } from './guest-order.js';
-import type { Position } from './guest-order.js';
+import { comparePositions, isBehindAll, type Position, slotPosition } from './guest-order.js';
 
 /** How many of each the VM has. The slots that are kept for further ones may be given away. */
 type Counts = Readonly<Record<'nic' | 'disk', number>>;

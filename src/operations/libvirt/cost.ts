@@ -1,7 +1,6 @@
 /** The replication bandwidth that a domain's present load would need, for `falcon protect --check`. */
 import type { HostLink } from '../../adapters/host/link-speed.js';
-import { sampleLoad } from '../../adapters/libvirt/domain-load.js';
-import type { DomainLoad } from '../../adapters/libvirt/domain-load.js';
+import { type DomainLoad, sampleLoad } from '../../adapters/libvirt/domain-load.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { sessionWith } from '../../hosts/sessions.js';
 import { bounds } from '../../lib/bounds.js';

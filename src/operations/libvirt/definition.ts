@@ -5,18 +5,17 @@ import { basename, join } from 'node:path';
 import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
 import {
   attributeOf,
+  type DiskImage,
   DomainXml,
+  type Element,
   removeChildren,
   sourceOf,
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
-import type { DiskImage, Element } from '../../adapters/libvirt/domain-xml.js';
 import { uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
-import { diskPlaces, mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, diskPlaces, mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { bounds } from '../../lib/bounds.js';

@@ -4,8 +4,7 @@ import { join } from 'node:path';
 
 import type { DiskImage } from '../../adapters/libvirt/domain-xml.js';
 import type { NodeConfig } from '../../api/config/config.js';
-import { disksFolder } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, disksFolder } from '../../api/directory/cluster.js';
 import type { Release } from './handover.js';
 
 export class DomainFiles {

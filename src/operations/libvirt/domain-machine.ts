@@ -2,13 +2,16 @@
  * The machine that libvirt makes of a domain. Its command line lacks what depends on a NIC's back end, and that of libvirt 9.0
  * also lacks a NIC's address and tuning. So those come from the XML.
  */
-import { aliasOf, attributeOf, childrenOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import {
+  aliasOf,
+  attributeOf,
+  childrenOf,
+  type DomainXml,
+  type Element,
+} from '../../adapters/libvirt/domain-xml.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
-import { readCommandLine } from '../../import/libvirt-command-line.js';
-import type { CommandLine } from '../../import/libvirt-command-line.js';
-import { queuesOf } from '../../lib/domain.js';
-import type { Settings } from '../../lib/domain.js';
+import { type CommandLine, readCommandLine } from '../../import/libvirt-command-line.js';
+import { queuesOf, type Settings } from '../../lib/domain.js';
 import { nameOf } from './fit-domain.js';
 import { fitMachineType } from './host-machine.js';
 

@@ -2,11 +2,12 @@
 import {
   attributeOf,
   childrenOf,
+  type DomainXml,
+  type Element,
   remove,
   removeChildren,
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
 import { addsDriveOrNic, argumentsWithDevices } from '../../import/libvirt-losses.js';
 import { bounds } from '../../lib/bounds.js';
 import { machineTypePattern, ownMachineType } from '../../lib/machine-types.js';

@@ -1,17 +1,14 @@
 /** Finds the IPv4 address of a domain's first NIC, and checks one that the operator has given. Nothing here changes anything. */
 import { holderOf } from '../../adapters/host/address-probe.js';
 import { onNetwork } from '../../adapters/host/bridge.js';
-import { askGuest, findGuestTap } from '../../adapters/host/guest-tap.js';
-import type { GuestTap, Search } from '../../adapters/host/guest-tap.js';
-import { attributeOf, portOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { askGuest, findGuestTap, type GuestTap, type Search } from '../../adapters/host/guest-tap.js';
+import { attributeOf, type DomainXml, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
-import { isInNetwork, numberOf } from '../../lib/typed-values.js';
-import type { HostAddress } from '../../lib/typed-values.js';
+import { type HostAddress, isInNetwork, numberOf } from '../../lib/typed-values.js';
 import type { Findings } from '../create/findings.js';
 import type { Output } from '../output.js';
 

@@ -6,10 +6,8 @@ import { existsSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
-import { takeLock } from '../../adapters/lock.js';
-import type { Lock } from '../../adapters/lock.js';
-import { nodePaths } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type Lock, takeLock } from '../../adapters/lock.js';
+import { type ClusterPlace, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { isRecord } from '../../api/schema.js';
 import { hostedClusters } from '../../hosts/unit.js';

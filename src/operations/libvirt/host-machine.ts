@@ -1,8 +1,7 @@
 /** Fits a definition to the QEMU of this host's libvirt. RHEL's has only its own machine types, and an older one lacks Falcon's. */
 import { existsSync } from 'node:fs';
 
-import { remove } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { type DomainXml, remove } from '../../adapters/libvirt/domain-xml.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
 
 export interface TypeChange {

@@ -1,7 +1,6 @@
 /** Lists what a domain asks of its host, none of which Falcon applies. An element that nobody knows counts as such. */
 import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
-import { attributeOf, childrenOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { attributeOf, childrenOf, type DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { Differences } from '../../import/differences.js';
 import { noteSecurityLabel } from '../../import/security-label.js';
 import { parsePort } from '../../lib/bridge-port.js';

@@ -1,6 +1,5 @@
 /** Describes a domain's machine as Falcon will run it, and notes what it cannot have. Nothing here changes anything. */
-import { aliasOf, attributeOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import { aliasOf, attributeOf, type DomainXml, type Element } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { Differences } from '../../import/differences.js';
@@ -9,13 +8,17 @@ import { readDomain } from '../../import/libvirt.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { parseXml } from '../../import/xml.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
-import { isNic, sectionObjections, withoutCpuFeatures } from '../../lib/domain.js';
-import type { DomainMachine, Settings } from '../../lib/domain.js';
+import {
+  type DomainMachine,
+  isNic,
+  sectionObjections,
+  type Settings,
+  withoutCpuFeatures,
+} from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { tpmDisk } from '../../lib/tpm-state.js';
 import { machineOf } from './domain-machine.js';
-import { byReboot } from '../create/findings.js';
-import type { Findings } from '../create/findings.js';
+import { byReboot, type Findings } from '../create/findings.js';
 import type { Hosts } from './inspect-hosts.js';
 
 interface Processor {

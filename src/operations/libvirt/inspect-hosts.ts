@@ -1,7 +1,12 @@
 /** What `falcon protect` needs of the hosts and the network, with or without a reboot. Nothing here changes anything. */
 import { vlansOf } from '../../adapters/host/bridge.js';
-import { attributeOf, childrenOf, portOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import {
+  attributeOf,
+  childrenOf,
+  type DomainXml,
+  type Element,
+  portOf,
+} from '../../adapters/libvirt/domain-xml.js';
 import { isHere } from '../../hosts/launch.js';
 import { ownAddressAt } from '../../hosts/ssh.js';
 import type { Differences } from '../../import/differences.js';

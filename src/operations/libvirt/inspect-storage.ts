@@ -7,22 +7,20 @@ import {
   attributeOf,
   childrenOf,
   DomainXml,
+  type Element,
   remove,
   removeChildren,
   sourceOf,
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
-import type { Element } from '../../adapters/libvirt/domain-xml.js';
-import { findDisks } from '../../adapters/libvirt/mirrors.js';
-import type { DomainDisk } from '../../adapters/libvirt/mirrors.js';
+import { type DomainDisk, findDisks } from '../../adapters/libvirt/mirrors.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
 import { peekImage } from '../../import/qemu-image.js';
 import type { DiskFile } from '../../import/source-vm.js';
 import { mebibyte } from '../../lib/disks.js';
 import { imageFormats } from '../../lib/file-kinds.js';
 import { quoted } from '../../lib/shell.js';
-import { byReboot } from '../create/findings.js';
-import type { Findings } from '../create/findings.js';
+import { byReboot, type Findings } from '../create/findings.js';
 import { nameOf } from './fit-domain.js';
 
 export interface PlannedDisk {

@@ -2,26 +2,32 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { openMigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
-import type { MigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
+import { type MigrationChannel, openMigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
 import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
-import { awaitMigration, endMigration, runState, startMigration } from '../../adapters/libvirt/migration.js';
-import type { Report } from '../../adapters/libvirt/migration.js';
-import { awaitMirrors, completeMirrors, removeMirrors, startMirror } from '../../adapters/libvirt/mirrors.js';
-import type { DomainDisk } from '../../adapters/libvirt/mirrors.js';
+import {
+  awaitMigration,
+  endMigration,
+  type Report,
+  runState,
+  startMigration,
+} from '../../adapters/libvirt/migration.js';
+import {
+  awaitMirrors,
+  completeMirrors,
+  type DomainDisk,
+  removeMirrors,
+  startMirror,
+} from '../../adapters/libvirt/mirrors.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
-import { diskPlaces, nodePaths } from '../../api/directory/cluster.js';
-import type { NodePaths } from '../../api/directory/cluster.js';
+import { diskPlaces, nodePaths, type NodePaths } from '../../api/directory/cluster.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
-import { statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { awaitReplicaPorts } from './bridge-ports.js';
 import { replicaPlace } from './handover.js';
-import { unplug } from './usb-redirections.js';
-import type { Redirection } from './usb-redirections.js';
+import { type Redirection, unplug } from './usb-redirections.js';
 
 /**
  * Afterwards the first node's QEMU holds the guest, paused, and its images equal the domain's disks. The domain is paused and

@@ -1,16 +1,12 @@
 /** The domain of a VM that has none of its own to go back to. Its name, its bridges and its flash are set afterwards. */
 
-import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
-import type { DiskImage, Tag } from '../../adapters/libvirt/domain-xml.js';
+import { type DiskImage, DomainXml, type Tag } from '../../adapters/libvirt/domain-xml.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { machineTypeOf } from '../../adapters/qemu/qemu-arguments.js';
 import { pinnedHardware } from '../../api/config/hardware-config.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
-import { isTpm } from '../../lib/disks.js';
-import type { diskBuses } from '../../lib/disks.js';
-import { rootPortOf, slotsOf } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
+import { type diskBuses, isTpm } from '../../lib/disks.js';
+import { type Hardware, rootPortOf, slotsOf } from '../../lib/hardware.js';
 import type { DomainFiles } from './domain-files.js';
 
 /** `images`: by the name of the VM's drive. */

@@ -1,7 +1,6 @@
 /** `falcon protect` without `--host`: a trial with all replicas on this machine, whose LAN is joined to the domain's bridges. */
 import { bridgesHere } from '../../adapters/host/bridge.js';
-import { attributeOf, portOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import { attributeOf, type DomainXml, type Element, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
 import { whyNoPort } from '../../lib/bridge-port.js';
 import type { Output } from '../output.js';

@@ -2,8 +2,7 @@
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { cardsOf } from '../../api/config/vm-config.js';
-import { nodeNamed } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, nodeNamed } from '../../api/directory/cluster.js';
 import { describeChanges, qemuVmOf, withShape } from '../../api/directory/vm-shape.js';
 import { addedPaths } from '../../api/host/allowed-paths.js';
 

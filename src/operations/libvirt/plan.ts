@@ -8,35 +8,35 @@ import { binaryOf } from '../../adapters/qemu/guest-files.js';
 import { machineTypesOf } from '../../adapters/qemu/machine-probe.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
-import { qxlBytesOf } from '../../lib/domain.js';
-import type { DomainMachine } from '../../lib/domain.js';
+import { type DomainMachine, qxlBytesOf } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 import type { HostAddress } from '../../lib/typed-values.js';
 import { rehearseCluster } from '../check/rehearsal.js';
 import { obstaclesOf } from '../check/verdict.js';
 import { withOwnBootFiles } from '../create/boot-files.js';
-import { describeCluster, withCpu } from '../create/create.js';
-import type { ClusterSpec } from '../create/create.js';
+import { type ClusterSpec, describeCluster, withCpu } from '../create/create.js';
 import { foreignVm } from '../create/foreign-vm.js';
 import { takeConfinement } from '../create/losses.js';
 import { nodeNamesOf } from '../create/machines.js';
 import { dataBytesOf } from '../create/storage.js';
 import type { Output } from '../output.js';
-import { byReboot } from '../create/findings.js';
-import type { Findings } from '../create/findings.js';
+import { byReboot, type Findings } from '../create/findings.js';
 import { fitDomain } from './fit-domain.js';
 import { guestAddress, unknownAddress } from './guest-address.js';
 import { noteHostSettings } from './host-settings.js';
-import { inspectFlash, inspectTpm } from './inspect-firmware.js';
-import type { DomainFlash } from './inspect-firmware.js';
+import { type DomainFlash, inspectFlash, inspectTpm } from './inspect-firmware.js';
 import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
 import { inspectFilters, inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
-import { compareDefinitions, inspectStorage } from './inspect-storage.js';
-import type { PlannedDisk } from './inspect-storage.js';
+import { compareDefinitions, inspectStorage, type PlannedDisk } from './inspect-storage.js';
 import { trialNotice, uplinksOf } from './one-machine.js';
-import { planUnplugging, unpluggingLines, withoutRedirections } from './usb-redirections.js';
-import type { Redirection, UnplugConsent } from './usb-redirections.js';
+import {
+  planUnplugging,
+  type Redirection,
+  type UnplugConsent,
+  unpluggingLines,
+  withoutRedirections,
+} from './usb-redirections.js';
 
 export interface ProtectChoices {
   readonly cluster: ClusterSpec;

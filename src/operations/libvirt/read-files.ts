@@ -10,8 +10,7 @@ import { mebibyte } from '../../lib/disks.js';
 import { noFlash, ownFlash, tpmImageOf } from '../create/firmware.js';
 import { foreignVm } from '../create/foreign-vm.js';
 import { fitCdroms } from '../create/import-boot.js';
-import { mediumWith } from '../create/new-vm.js';
-import type { VmPlan } from '../create/new-vm.js';
+import { mediumWith, type VmPlan } from '../create/new-vm.js';
 import type { ProtectPlan } from './plan.js';
 
 /** Errors: IMAGE_UNUSABLE, DISK_FAILED, USAGE, INTERRUPTED. */

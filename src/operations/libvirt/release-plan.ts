@@ -1,15 +1,12 @@
 /** What `falcon unprotect` will define, and what prevents that. Nothing here changes anything. */
 import { randomUUID } from 'node:crypto';
-import { constants, existsSync, statSync } from 'node:fs';
-import type { Stats } from 'node:fs';
+import { constants, existsSync, type Stats, statSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
 import { bridgesHere } from '../../adapters/host/bridge.js';
 import { childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
-import { readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
-import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
-import { originalOf } from '../../adapters/libvirt/placeholder-edits.js';
-import type { Original } from '../../adapters/libvirt/placeholder-edits.js';
+import { type Placeholder, readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
+import { type Original, originalOf } from '../../adapters/libvirt/placeholder-edits.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
 import { resolveBackups } from '../../api/config/backups.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
@@ -19,8 +16,7 @@ import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { devicesOf, isNic } from '../../lib/domain.js';
-import type { Settings } from '../../lib/domain.js';
+import { devicesOf, isNic, type Settings } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { falconCommand, quoted } from '../../lib/shell.js';
@@ -28,12 +24,9 @@ import { definitionOf, storedDefinition } from './definition.js';
 import { machineOf } from './domain-machine.js';
 import { byReboot } from '../create/findings.js';
 import type { Obstacle } from '../../lib/finding.js';
-import { replicaPlace } from './handover.js';
-import type { Release } from './handover.js';
-import { fitMachineType } from './host-machine.js';
-import type { TypeChange } from './host-machine.js';
-import { bridgesOf, nicsOf, pendingBootOf } from './pending-shape.js';
-import type { Boot, PendingBoot } from './pending-shape.js';
+import { type Release, replicaPlace } from './handover.js';
+import { fitMachineType, type TypeChange } from './host-machine.js';
+import { type Boot, bridgesOf, nicsOf, type PendingBoot, pendingBootOf } from './pending-shape.js';
 import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
 import { machineDifferences, tryDomain } from './trial.js';
 

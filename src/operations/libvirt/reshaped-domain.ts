@@ -2,16 +2,17 @@
 import {
   attributeOf,
   childrenOf,
+  type DiskImage,
+  type DomainXml,
+  type Element,
   remove,
   removeChildren,
+  type Tag,
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
-import type { DiskImage, DomainXml, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
 import type { SourceVm } from '../../import/source-vm.js';
-import { isNic, topologyOf } from '../../lib/domain.js';
-import type { Settings } from '../../lib/domain.js';
+import { isNic, type Settings, topologyOf } from '../../lib/domain.js';
 
 /** `before`: the VM when it was protected. `images`: by the name of the VM's disk. Returns whether anything has changed. */
 export function reshapeDomain(

@@ -11,12 +11,10 @@ import {
   sourceOf,
 } from '../../adapters/libvirt/domain-xml.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
-import { cardsOf } from '../../api/config/vm-config.js';
-import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
 import { mebibyte } from '../../lib/disks.js';
-import { devicesOf } from '../../lib/domain.js';
-import type { Settings } from '../../lib/domain.js';
+import { devicesOf, type Settings } from '../../lib/domain.js';
 import { machineOf } from './domain-machine.js';
 import type { Release } from './handover.js';
 

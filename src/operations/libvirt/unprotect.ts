@@ -26,14 +26,13 @@ import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import {
   awaitMigration,
   endMigration,
+  type Report,
   runState,
   startMigration,
   waitFor,
 } from '../../adapters/libvirt/migration.js';
-import type { Report } from '../../adapters/libvirt/migration.js';
 import { restoreFrom } from '../../adapters/libvirt/restore-pipe.js';
-import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
-import type { DomainState } from '../../adapters/libvirt/virsh.js';
+import { Domain, type DomainState, Libvirt } from '../../adapters/libvirt/virsh.js';
 import { QmpClient } from '../../adapters/qemu/qmp.js';
 import { diskPlaces, nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
@@ -42,8 +41,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { isHere } from '../../hosts/launch.js';
-import { openCluster, statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { openCluster, type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { ordered } from '../../hosts/stop-condition.js';
 import { confirmLock } from '../../hosts/vm-lock.js';
 import { Progress } from '../../lib/progress.js';
@@ -71,16 +69,15 @@ import {
   approveRelease,
   lockDomain,
   readHandover,
+  type Release,
   removeApproval,
   removeHandover,
   replicaPlace,
   requireApproved,
   writeHandover,
 } from './handover.js';
-import type { Release } from './handover.js';
 import { describeLeftovers } from './leftovers.js';
-import { planRelease } from './release-plan.js';
-import type { ReleaseChoices } from './release-plan.js';
+import { planRelease, type ReleaseChoices } from './release-plan.js';
 
 export interface UnprotectParams extends ReleaseChoices {
   readonly uri: string;

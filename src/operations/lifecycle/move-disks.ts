@@ -7,14 +7,15 @@ import { isDeepStrictEqual } from 'node:util';
 import { hasReadyGuest, isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { placementOfDisks, withDiskPlacement } from '../../api/directory/disk-placement.js';
-import type { DiskPlacement } from '../../api/directory/disk-placement.js';
+import { type ClusterPlace, diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
+import {
+  type DiskPlacement,
+  placementOfDisks,
+  withDiskPlacement,
+} from '../../api/directory/disk-placement.js';
 import { addedDisks, qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { MovedDisk } from '../../hosts/host.js';
-import { hasMachines, onReplicas, openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, onReplicas, openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

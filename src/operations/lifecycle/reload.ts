@@ -2,14 +2,11 @@
 import { lastGoodConfig, loadConfig, nodeNamed } from '../../api/directory/cluster.js';
 import { configWarnings } from '../../api/directory/config-warnings.js';
 import { newSecret, writeSecret } from '../../api/directory/secret.js';
-import { changesOf } from '../../api/config/config-changes.js';
-import type { Change } from '../../api/config/config-changes.js';
-import { parseConfig } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type Change, changesOf } from '../../api/config/config-changes.js';
+import { type ClusterConfig, parseConfig } from '../../api/config/config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { runHostScript, usesNamespaces } from '../../api/host/lifecycle.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { ordered } from '../../hosts/stop-condition.js';
 import { confirmLock } from '../../hosts/vm-lock.js';
 import { FalconError } from '../../lib/errors.js';

@@ -10,8 +10,7 @@ import { findParticipants, untilApplied } from '../hardware/running-machine.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchAll, primaryOf } from '../replicas.js';
-import { restartVm } from './restart-vm.js';
-import type { RestartOrder } from './restart-vm.js';
+import { type RestartOrder, restartVm } from './restart-vm.js';
 import { isPoweredOff, powerOn } from './vm-power.js';
 
 export interface RescueParams extends RestartOrder {

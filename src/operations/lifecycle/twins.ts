@@ -3,16 +3,14 @@ import { join } from 'node:path';
 
 import { z } from 'zod';
 
-import { loadConfig } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { type ClusterPlace, loadConfig } from '../../api/directory/cluster.js';
 import { usesNamespaces } from '../../api/host/lifecycle.js';
 import { holderThere } from '../../hosts/delivery.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile } from '../../lib/forced-file.js';
 import { knownVms } from '../known-vms.js';
-import { inspectVm } from '../observe/list.js';
-import type { ListedVm, VmState } from '../observe/list.js';
+import { inspectVm, type ListedVm, type VmState } from '../observe/list.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
 

@@ -4,8 +4,7 @@ import { hasReadyGuest, hasRunningGuest, memberIn, verdictOf } from '../../api/a
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';

@@ -2,8 +2,7 @@
 import { join } from 'node:path';
 
 import { nodeNamed } from '../../api/directory/cluster.js';
-import { formerNodes } from '../../api/config/membership.js';
-import type { Membership } from '../../api/config/membership.js';
+import { formerNodes, type Membership } from '../../api/config/membership.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';

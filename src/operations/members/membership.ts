@@ -1,9 +1,7 @@
 /** What adding members, removing them and recovering have in common. */
 import type { AdminInput } from '../../api/admin/admin-requests.js';
-import { loadConfig, writeConfig } from '../../api/directory/cluster.js';
-import type { ClusterPlace } from '../../api/directory/cluster.js';
-import { withMembership } from '../../api/config/membership.js';
-import type { Membership } from '../../api/config/membership.js';
+import { type ClusterPlace, loadConfig, writeConfig } from '../../api/directory/cluster.js';
+import { type Membership, withMembership } from '../../api/config/membership.js';
 import { isRunning, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';

@@ -1,13 +1,11 @@
 /** Continuing from one survivor when a majority of the members is lost for good. */
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { formerNodes, whyFixedSize } from '../../api/config/membership.js';
-import type { SurvivorState } from '../../api/config/membership.js';
+import { formerNodes, type SurvivorState, whyFixedSize } from '../../api/config/membership.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { majorityOf } from '../../guest/protection.js';
-import { openCluster, statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { openCluster, type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { releaseLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';

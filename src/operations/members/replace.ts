@@ -9,8 +9,7 @@ import { isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
-import { openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { confirmLock } from '../../hosts/vm-lock.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { listed } from '../../lib/names.js';
@@ -25,8 +24,7 @@ import { updateOwnConfig } from '../config-update.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
 import { requireCurrentSecret } from '../lifecycle/secret.js';
 import type { Output } from '../output.js';
-import { commitReplacement, tellBackups } from './replacement.js';
-import type { Survivors } from './replacement.js';
+import { commitReplacement, type Survivors, tellBackups } from './replacement.js';
 import { answered, fetchAll, primaryOf, unreachedReason } from '../replicas.js';
 
 export interface ReplaceParams extends Rehearsing {

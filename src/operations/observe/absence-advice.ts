@@ -10,8 +10,16 @@ import { bounds } from '../../lib/bounds.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered } from '../replicas.js';
-import { checkNetwork, combined, directoryOnHosts, run, runWith, watch } from './advice.js';
-import type { Advice, Sighting } from './advice.js';
+import {
+  type Advice,
+  checkNetwork,
+  combined,
+  directoryOnHosts,
+  run,
+  runWith,
+  type Sighting,
+  watch,
+} from './advice.js';
 
 type Absence =
   /** Nothing answers ssh. */

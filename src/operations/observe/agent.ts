@@ -2,8 +2,7 @@
 import type { AdminParams } from '../../api/admin/admin-requests.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, FalconError } from '../../lib/errors.js';
-import type { ErrorCode } from '../../lib/errors.js';
+import { asFalconError, type ErrorCode, FalconError } from '../../lib/errors.js';
 import { requirePrimary } from '../replicas.js';
 
 const lostContact: readonly ErrorCode[] = ['DAEMON_UNREACHABLE', 'DAEMON_TIMEOUT', 'HOST_UNREACHABLE'];

@@ -15,10 +15,11 @@ import {
   readServerInit,
   readServerMessage,
   resizeUpdate,
+  type ServerInit,
   setEncodings,
   setPixelFormat,
+  type Size,
 } from '../../lib/rfb.js';
-import type { ServerInit, Size } from '../../lib/rfb.js';
 
 export interface Relay {
   /** Passes input to the current guest, and drops it while there is none. Resolves when the user has left. */

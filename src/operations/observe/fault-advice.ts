@@ -9,8 +9,16 @@ import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered } from '../replicas.js';
 import { absenceAdvice } from './absence-advice.js';
-import { checkNetwork, combined, directoryOnHosts, run, runWith, watch } from './advice.js';
-import type { Advice, Sighting } from './advice.js';
+import {
+  type Advice,
+  checkNetwork,
+  combined,
+  directoryOnHosts,
+  run,
+  runWith,
+  type Sighting,
+  watch,
+} from './advice.js';
 import { concerns, leaderOf } from './survival.js';
 import { awaitedNames } from './wait-reasons.js';
 

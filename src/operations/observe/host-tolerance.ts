@@ -3,8 +3,7 @@ import type { StatusRow } from '../../api/admin/status.js';
 import { isOnOneMachine } from '../../api/config/one-machine.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import type { Verdict } from '../../guest/verdict.js';
-import { sharedHosts, shareKernel } from '../../lib/host-id.js';
-import type { Placed } from '../../lib/host-id.js';
+import { type Placed, sharedHosts, shareKernel } from '../../lib/host-id.js';
 import { answered } from '../replicas.js';
 
 export interface HostTolerance {

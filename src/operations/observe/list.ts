@@ -1,12 +1,10 @@
 /** The state of each VM known on this machine. */
 import { verdictOf } from '../../api/admin/protection.js';
-import { isHeard } from '../../api/admin/status.js';
-import type { StatusRow } from '../../api/admin/status.js';
+import { isHeard, type StatusRow } from '../../api/admin/status.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError } from '../../lib/errors.js';
-import { knownVms } from '../known-vms.js';
-import type { KnownVm } from '../known-vms.js';
+import { type KnownVm, knownVms } from '../known-vms.js';
 import { answered, fetchAll, verdictBearer } from '../replicas.js';
 import { hostTolerance } from './host-tolerance.js';
 import { readStandby } from './standby.js';

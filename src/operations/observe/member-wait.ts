@@ -1,8 +1,7 @@
 /** Shows the operator what a slow request about one member waits for. */
 import { memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
-import { statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import type { ProgressOutput, StepStatus } from '../../lib/step-status.js';

@@ -1,7 +1,6 @@
 /** A backup schedule and its failures, in words. */
 import type { ScheduleStatus, StatusRow } from '../../api/admin/status.js';
-import { retentionIn } from '../../api/archive/repository-state.js';
-import type { RepositoryState } from '../../api/archive/repository-state.js';
+import { type RepositoryState, retentionIn } from '../../api/archive/repository-state.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';

@@ -1,7 +1,6 @@
 /** The schedule and the repository of a cluster whose daemons need not run. */
 import type { NodeConfig } from '../../api/config/config.js';
-import { later } from '../../guest/schedule.js';
-import type { ScheduleOrder } from '../../guest/schedule.js';
+import { later, type ScheduleOrder } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 

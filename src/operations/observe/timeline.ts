@@ -5,11 +5,9 @@ import { refuseElsewhere } from '../../api/host/claim.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { EventRecord } from '../../api/admin/events.js';
 import type { FleetEvent } from '../../api/admin/fleet.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError } from '../../lib/errors.js';
-import type { ErrorCode } from '../../lib/errors.js';
+import { asFalconError, type ErrorCode } from '../../lib/errors.js';
 
 export interface TimelineQuery {
   /** One replica; in a fleet, one host, VM or scope. null: all. */

@@ -1,6 +1,5 @@
 /** A guest's usage, in words. */
-import { usageTotals } from '../../lib/guest-usage.js';
-import type { GuestUsage } from '../../lib/guest-usage.js';
+import { type GuestUsage, usageTotals } from '../../lib/guest-usage.js';
 import { oneLine } from '../../lib/one-line.js';
 import { formatBytes, formatDuration } from '../../lib/units.js';
 

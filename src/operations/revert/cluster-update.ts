@@ -1,19 +1,14 @@
 /** Gives a stopped cluster the disks of a point. Reverts and standbys differ only in the members that they update. */
 import { idOf } from '../../api/config/membership.js';
 import { withLayout } from '../../api/directory/disk-layout.js';
-import { onReplicas } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { asFalconError } from '../../lib/errors.js';
-import type { FalconError } from '../../lib/errors.js';
+import { onReplicas, type OpenCluster } from '../../hosts/open-cluster.js';
+import { asFalconError, type FalconError } from '../../lib/errors.js';
 import type { PointReader } from '../archive/point-reader.js';
 import type { Work } from '../archive/work.js';
 import { replicaUsing, updateOwnConfig } from '../config-update.js';
-import { layoutOf, planDisks, readLayouts } from './disk-plan.js';
-import type { DiskPlan } from './disk-plan.js';
-import { onEach, serversAmong } from './members.js';
-import type { Member } from './members.js';
-import { newBranchId, PointUpdate, sourceOf } from './point-update.js';
-import type { Source, Target } from './point-update.js';
+import { type DiskPlan, layoutOf, planDisks, readLayouts } from './disk-plan.js';
+import { type Member, onEach, serversAmong } from './members.js';
+import { newBranchId, PointUpdate, type Source, sourceOf, type Target } from './point-update.js';
 
 export type HeldMember = Member & Target;
 

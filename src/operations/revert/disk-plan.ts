@@ -7,21 +7,23 @@ import { pinnedHardware } from '../../api/config/hardware-config.js';
 import type { DiskConfig, QemuVmConfig } from '../../api/config/vm-config.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { withDiskSizes } from '../../api/directory/disk-layout.js';
-import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
-import type { ShapeSpec } from '../../api/directory/vm-shape.js';
+import {
+  describeChanges,
+  qemuVmOf,
+  shapeOf,
+  type ShapeSpec,
+  withShape,
+} from '../../api/directory/vm-shape.js';
 import type { DiskLayout } from '../../guest/record.js';
-import { isLaterOrder, orderOf, pendingShape } from '../../guest/shape.js';
-import type { Shape, ShapeOrder } from '../../guest/shape.js';
+import { isLaterOrder, orderOf, pendingShape, type Shape, type ShapeOrder } from '../../guest/shape.js';
 import type { MemberState } from '../../hosts/disk-session.js';
-import { onReplicas } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { onReplicas, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { newDiskDevices } from '../hardware/domain-devices.js';
 import { withDiskSlotsOf } from '../hardware/slot-choice.js';
-import { onEach } from './members.js';
-import type { Member } from './members.js';
+import { type Member, onEach } from './members.js';
 
 export interface MemberLayout extends Pick<MemberState, 'layout' | 'pastView'> {
   readonly config: ClusterConfig;

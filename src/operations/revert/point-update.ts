@@ -9,21 +9,20 @@ import type { PageWrite } from '../../adapters/disks/disk-update.js';
 import type { Range } from '../../adapters/archive/archive-filter.js';
 import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import {
+  type DiskHistory,
   exactGeneration,
   extentsBetween,
   historyFrom,
   historyOfDisks,
   unknownHistory,
 } from '../../guest/disk-changes.js';
-import type { DiskHistory } from '../../guest/disk-changes.js';
 import type { DiskLayout } from '../../guest/record.js';
 import type { DiskOrigin } from '../../guest/schedule.js';
 import type { DiskLink } from '../../hosts/disk-link.js';
 import type { DiskState, HeldDisks } from '../../hosts/disk-session.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
-import { asFalconError } from '../../lib/errors.js';
-import type { FalconError } from '../../lib/errors.js';
+import { asFalconError, type FalconError } from '../../lib/errors.js';
 import type { PointReader } from '../archive/point-reader.js';
 import type { Work } from '../archive/work.js';
 import type { DiskPlan } from './disk-plan.js';

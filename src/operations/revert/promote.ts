@@ -1,14 +1,16 @@
 /** Making a standby the running site. */
 import { askRepository } from '../../api/archive/ask-repository.js';
-import { inheritedSchedule, machineIdentity } from '../../api/archive/repository-state.js';
-import type { RepositoryState } from '../../api/archive/repository-state.js';
+import {
+  inheritedSchedule,
+  machineIdentity,
+  type RepositoryState,
+} from '../../api/archive/repository-state.js';
 import { parseTarget } from '../../api/archive/target.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { nextOrder } from '../../guest/schedule.js';
 import type { Tenure } from '../../guest/tenure.js';
-import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -22,8 +24,7 @@ import { readStandby } from '../observe/standby.js';
 import { storedOrder } from '../observe/stored-order.js';
 import type { Output } from '../output.js';
 import { bootOnlyFrom, leadLayout } from './cluster-update.js';
-import { isPromoted, onEach, withMembers } from './members.js';
-import type { Member } from './members.js';
+import { isPromoted, type Member, onEach, withMembers } from './members.js';
 import { standbyRecords } from './standby-report.js';
 import { updateStandby } from './standby.js';
 

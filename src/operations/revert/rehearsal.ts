@@ -17,12 +17,9 @@ import { fetchElected, primaryOf } from '../replicas.js';
 import type { ClosingPoints, Outlook } from './closing-points.js';
 import { holdMembers } from './cluster-update.js';
 import type { DiskPlan } from './disk-plan.js';
-import { onEach, serversAmong } from './members.js';
-import type { Member } from './members.js';
-import { compare, readRange } from './point-update.js';
-import type { Source } from './point-update.js';
-import { contentsOf, tryRepository } from './repository-trial.js';
-import type { Contents } from './repository-trial.js';
+import { type Member, onEach, serversAmong } from './members.js';
+import { compare, readRange, type Source } from './point-update.js';
+import { type Contents, contentsOf, tryRepository } from './repository-trial.js';
 
 export interface Job {
   readonly place: OpenCluster;

@@ -1,8 +1,7 @@
 /** Whether a repository can take the points of a revert. Nothing is stored. */
 import { zstdCompressSync } from 'node:zlib';
 
-import { clusterBytes } from '../../adapters/archive/archive-filter.js';
-import type { Range } from '../../adapters/archive/archive-filter.js';
+import { clusterBytes, type Range } from '../../adapters/archive/archive-filter.js';
 import { formatTarget } from '../../api/archive/target.js';
 import { unknownHistory } from '../../guest/disk-changes.js';
 import type { DiskState } from '../../hosts/disk-session.js';
@@ -11,14 +10,12 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { formatBytes } from '../../lib/units.js';
-import { listPoints } from '../archive/point-commands.js';
-import type { RepositoryPlace } from '../archive/point-commands.js';
+import { listPoints, type RepositoryPlace } from '../archive/point-commands.js';
 import { nameAt } from '../archive/points.js';
 import { openTarget } from '../archive/repository-link.js';
 import { isOwnRepository } from '../archive/snapshot.js';
 import type { Context } from '../archive/verifier.js';
-import { changedRanges, wholeDisks } from './point-update.js';
-import type { Source } from './point-update.js';
+import { changedRanges, type Source, wholeDisks } from './point-update.js';
 
 /** Disks of which a point is to be stored. */
 export type Contents = Pick<Source, 'read' | 'history' | 'at' | 'names' | 'sizes'>;

@@ -4,14 +4,12 @@
  */
 import { isRunning } from '../../guest/verdict.js';
 import { verdictOf } from '../../api/admin/protection.js';
-import { formatTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { type ArchiveTarget, formatTarget } from '../../api/archive/target.js';
 import { diskPlaces } from '../../api/directory/cluster.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { unknownHistory } from '../../guest/disk-changes.js';
 import { majorityOf } from '../../guest/protection.js';
-import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -41,8 +39,7 @@ import { bootOnlyFrom, holdMembers, planUpdate, spreadLayout } from './cluster-u
 import type { DiskPlan } from './disk-plan.js';
 import { onEach, serversAmong, valuesOf, withMembers } from './members.js';
 import { changedRanges, isSplitByDamage, newBranchId, PointUpdate, whyIncompatible } from './point-update.js';
-import { rehearse, undoFailure } from './rehearsal.js';
-import type { Job as RehearsalJob } from './rehearsal.js';
+import { type Job as RehearsalJob, rehearse, undoFailure } from './rehearsal.js';
 import { undoNameIn } from './repository-trial.js';
 
 export interface RevertParams {

@@ -1,6 +1,5 @@
 /** A standby records in its repository how far it has followed, and the first site reads that there. */
-import { askRepository } from '../../api/archive/ask-repository.js';
-import type { AskOptions } from '../../api/archive/ask-repository.js';
+import { type AskOptions, askRepository } from '../../api/archive/ask-repository.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,10 +1,8 @@
 /** A second site: a stopped cluster whose disks are updated to each new point of a repository. */
 import { askRepository } from '../../api/archive/ask-repository.js';
-import { formatTarget, parseTarget } from '../../api/archive/target.js';
-import type { ArchiveTarget } from '../../api/archive/target.js';
+import { type ArchiveTarget, formatTarget, parseTarget } from '../../api/archive/target.js';
 import type { StandbyRecord } from '../../api/directory/standby.js';
-import { openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { withLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
@@ -19,13 +17,11 @@ import type { PointReader } from '../archive/point-reader.js';
 import { Work } from '../archive/work.js';
 import { nameOfVm } from '../known-vms.js';
 import { originOf, writeOrigin } from '../lifecycle/twins.js';
-import { readStandby } from '../observe/standby.js';
-import type { StandbyStatus } from '../observe/standby.js';
+import { readStandby, type StandbyStatus } from '../observe/standby.js';
 import type { Confirm, Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { updateEach } from './cluster-update.js';
-import { isPromoted, onEach, serversAmong, withMembers } from './members.js';
-import type { Member } from './members.js';
+import { isPromoted, type Member, onEach, serversAmong, withMembers } from './members.js';
 import { whyIncompatible } from './point-update.js';
 import { standbyRecords, StandbyReporter } from './standby-report.js';
 

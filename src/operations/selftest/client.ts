@@ -4,8 +4,7 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
-import { decodeReply, encodeRequest, faultKinds, guestLimits } from './protocol.js';
-import type { Reply, Request } from './protocol.js';
+import { decodeReply, encodeRequest, faultKinds, guestLimits, type Reply, type Request } from './protocol.js';
 
 export interface Answer extends Reply {
   /** By this machine's clock. */

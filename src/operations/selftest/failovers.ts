@@ -9,8 +9,7 @@ import type { Load } from './client.js';
 import { examineGuest } from './guest-checks.js';
 import { sample } from './measure.js';
 import type { Failover } from './report.js';
-import { awaitProtection, silent } from './throwaway.js';
-import type { RunningVm } from './throwaway.js';
+import { awaitProtection, type RunningVm, silent } from './throwaway.js';
 
 export async function failEachHost(vm: RunningVm, load: Load): Promise<void> {
   const { cluster, client, checks, seen, output } = vm;

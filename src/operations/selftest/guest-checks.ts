@@ -1,7 +1,6 @@
 /** Whether the guest has come through unharmed: by its own checks, and by what its client knows. */
 import { bounds } from '../../lib/bounds.js';
-import { noLoad } from './client.js';
-import type { Answer, Client } from './client.js';
+import { type Answer, type Client, noLoad } from './client.js';
 import { faultKinds, guestLimits, interruptSources } from './protocol.js';
 import type { Checks } from './report.js';
 

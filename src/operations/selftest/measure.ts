@@ -1,7 +1,6 @@
 /** The latency and the sustainable dirty rate of the test VM. */
 import { bounds } from '../../lib/bounds.js';
-import { noLoad } from './client.js';
-import type { Answer, Client, Load } from './client.js';
+import { type Answer, type Client, type Load, noLoad } from './client.js';
 import type { DirtyStep, Latencies, Observations } from './report.js';
 
 const samplesMin = 10;

@@ -8,12 +8,9 @@ import { Deadline } from './deadline.js';
 import { failEachHost } from './failovers.js';
 import { examineAtRest, noteFaults, passGuest } from './guest-checks.js';
 import { compareLatencies, measureDirtyRate, measureLatencies } from './measure.js';
-import { Checks } from './report.js';
-import type { Latencies, Observations, SelftestReport } from './report.js';
-import { describeTestVm, testSpecOf, unreplicated } from './test-config.js';
-import type { TestSetup } from './test-config.js';
-import { awaitProtection, protectedPrimary, withTestVm } from './throwaway.js';
-import type { RunningVm } from './throwaway.js';
+import { Checks, type Latencies, type Observations, type SelftestReport } from './report.js';
+import { describeTestVm, type TestSetup, testSpecOf, unreplicated } from './test-config.js';
+import { awaitProtection, protectedPrimary, type RunningVm, withTestVm } from './throwaway.js';
 
 export interface SelftestParams extends TestSetup {
   /** The most that the guest writes to its memory. */

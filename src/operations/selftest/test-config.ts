@@ -5,15 +5,13 @@ import { dirname, basename } from 'node:path';
 import { z } from 'zod';
 
 import { readConfigJson } from '../../api/directory/cluster.js';
-import { clusterSizes, configSchema } from '../../api/config/config.js';
-import type { ClusterConfig } from '../../api/config/config.js';
+import { type ClusterConfig, clusterSizes, configSchema } from '../../api/config/config.js';
 import { guardSchema } from '../../api/config/guard-config.js';
 import { newHardware } from '../../api/config/hardware-config.js';
 import { parse } from '../../api/schema.js';
 import { testVm } from '../../hosts/selftest/test-vm.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
-import { describeCluster } from '../create/create.js';
-import type { ClusterSpec } from '../create/create.js';
+import { type ClusterSpec, describeCluster } from '../create/create.js';
 import type { Output } from '../output.js';
 import { guestLimits } from './protocol.js';
 

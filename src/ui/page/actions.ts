@@ -2,11 +2,9 @@
 import type { ActionView, IsoImages, TransferResult, VmView } from '../schemas.js';
 import { get, messageOf, post } from './client.js';
 import { confirmed } from './dialog.js';
-import { html, part, show } from './dom.js';
-import type { Tone } from './dom.js';
+import { html, part, show, type Tone } from './dom.js';
 import { clock, listed } from './format.js';
-import { actionLabels, offerOf } from './offers.js';
-import type { Offer, OfferName } from './offers.js';
+import { actionLabels, type Offer, type OfferName, offerOf } from './offers.js';
 
 /** `subject`: as for `offerOf`. `about`: its name for people. */
 export type Button = (name: OfferName, subject?: string, about?: string) => Element;

@@ -1,6 +1,5 @@
 /** Curves over the last minutes. Time without samples is a gap, never zero. */
-import { html, svg } from './dom.js';
-import type { Child } from './dom.js';
+import { type Child, html, svg } from './dom.js';
 import { duration } from './format.js';
 
 export interface Sample {

@@ -1,7 +1,6 @@
 /** The page's requests to the API. */
 import type { Problem } from '../schemas.js';
-import { CockpitTransport } from './cockpit.js';
-import type { Cockpit } from './cockpit.js';
+import { type Cockpit, CockpitTransport } from './cockpit.js';
 import { directTransport } from './direct.js';
 import type { ApiRequest, DisplayLink } from './transport.js';
 

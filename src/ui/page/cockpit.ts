@@ -2,8 +2,7 @@
  * The transport of the page inside Cockpit. It starts a `falcon ui` of its own as root, which Cockpit allows only with
  * administrative access, and ends when the page closes or that access is turned off.
  */
-import { noResponse } from './transport.js';
-import type { ApiRequest, DisplayLink, Transport } from './transport.js';
+import { type ApiRequest, type DisplayLink, noResponse, type Transport } from './transport.js';
 
 interface Failure {
   readonly problem?: string | null;

@@ -1,7 +1,6 @@
 /** Each replica's own view of the consensus, for those who debug replication. */
 import type { HostView, VmView } from '../schemas.js';
-import { badge, html, table } from './dom.js';
-import type { Child, Tone } from './dom.js';
+import { badge, type Child, html, table, type Tone } from './dom.js';
 import { age, shortVersions } from './format.js';
 
 const pathTones: Readonly<Record<string, Tone>> = { active: 'good', down: 'bad' };

@@ -1,6 +1,5 @@
 /** The transport of a page that `falcon ui` has served itself. */
-import { noResponse } from './transport.js';
-import type { Transport } from './transport.js';
+import { noResponse, type Transport } from './transport.js';
 
 /**
  * Moves the token from the address into this tab's storage, so that it is neither bookmarked nor shown on a shared screen.

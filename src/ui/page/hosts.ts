@@ -1,8 +1,7 @@
 /** A panel for each host of a VM. It shows the primary's verdict, so it is the same on every member's page. */
 import type { HostView, VmView } from '../schemas.js';
 import type { Button } from './actions.js';
-import { badge, html } from './dom.js';
-import type { Tone } from './dom.js';
+import { badge, html, type Tone } from './dom.js';
 import { clock, duration } from './format.js';
 import { lacksSsh } from './offers.js';
 

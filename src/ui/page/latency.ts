@@ -1,9 +1,7 @@
 /** The charts of output hold and checkpoint pause, on a logarithmic scale. */
 import type { LatencyView } from '../schemas.js';
-import { chartCard, currentOf, legendNote } from './chart.js';
-import type { Axis } from './chart.js';
-import { html } from './dom.js';
-import type { Child } from './dom.js';
+import { type Axis, chartCard, currentOf, legendNote } from './chart.js';
+import { type Child, html } from './dom.js';
 import { duration } from './format.js';
 
 const titles = { outputHold: 'Output hold', checkpointPause: 'Checkpoint pause' } as const;

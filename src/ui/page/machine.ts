@@ -1,8 +1,7 @@
 /** The VM's size, uptime, addresses and devices. */
 import type { GuestView, VmView } from '../schemas.js';
 import type { Button } from './actions.js';
-import { html } from './dom.js';
-import type { Child } from './dom.js';
+import { type Child, html } from './dom.js';
 import { age, size } from './format.js';
 
 type Fact = readonly [term: string, ...value: Child[]];

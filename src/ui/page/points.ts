@@ -1,8 +1,7 @@
 /** A VM's backups and snapshots: the schedule, and the points, newest first. */
 import type { PointsView, PointView, VmView } from '../schemas.js';
 import type { Button } from './actions.js';
-import { badge, html, part, show, table } from './dom.js';
-import type { Child } from './dom.js';
+import { badge, type Child, html, part, show, table } from './dom.js';
 import { age, clock, falconCommand, sentence, size } from './format.js';
 import type { Poll } from './poll.js';
 import { command } from './summary.js';

@@ -1,7 +1,6 @@
 /** How each state of a VM looks. Each has a shape of its own, so none is distinguished by its colour alone. */
 import type { VmView } from '../schemas.js';
-import { svg } from './dom.js';
-import type { Tone } from './dom.js';
+import { svg, type Tone } from './dom.js';
 
 type State = VmView['health']['state'];
 

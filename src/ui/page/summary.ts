@@ -1,9 +1,7 @@
 /** The top of a VM's page: its state, whether it serves, what it would survive, and what to do. */
 import type { VmView } from '../schemas.js';
-import { serviceAnswer, survivalAnswer } from './answers.js';
-import type { Answer } from './answers.js';
-import { html } from './dom.js';
-import type { Child } from './dom.js';
+import { type Answer, serviceAnswer, survivalAnswer } from './answers.js';
+import { type Child, html } from './dom.js';
 import { falconCommand, sentence } from './format.js';
 import { lookOf, stateIcon, stateName } from './states.js';
 

@@ -1,7 +1,6 @@
 /** The table of events, newest first. */
 import type { EventView } from '../schemas.js';
-import { badge, html, table } from './dom.js';
-import type { Child, Tone } from './dom.js';
+import { badge, type Child, html, table, type Tone } from './dom.js';
 import { clock, duration, shortVersions } from './format.js';
 
 const tones: Readonly<Record<string, Tone>> = {

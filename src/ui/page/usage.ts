@@ -1,7 +1,6 @@
 /** The charts of the guest's CPU, disks and network. */
 import type { GuestView, UsagePoint, UsageView } from '../schemas.js';
-import { chartCard, currentOf, legendNote } from './chart.js';
-import type { Axis } from './chart.js';
+import { type Axis, chartCard, currentOf, legendNote } from './chart.js';
 import { html } from './dom.js';
 import { size } from './format.js';
 

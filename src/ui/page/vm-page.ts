@@ -1,7 +1,6 @@
 /** The page of one VM: what is polled for it, its console and display, and the drawing of its parts. */
 import type { LatencyView, PointsView, TimelineView, UsageView, VmView } from '../schemas.js';
-import { actionLine, buttonsOf, notify } from './actions.js';
-import type { Button } from './actions.js';
+import { actionLine, type Button, buttonsOf, notify } from './actions.js';
 import { get } from './client.js';
 import { ConsolePanel } from './console.js';
 import { replicaTables } from './details.js';

@@ -2,8 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';

@@ -1,16 +1,14 @@
 /** Provokes each symptom of the troubleshooting page. `health` must print what the page quotes, and its advice must help. */
 import { dirname, join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { cutOneWay, failSwitch, hang, slowDown } from '../../faults/gray-faults.js';
 import { SlowFsync } from '../../faults/slow-fsync.js';
 import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { quoted } from '../../../src/lib/shell.js';
-import { Operator } from '../../support/advice.js';
-import type { Act } from '../../support/advice.js';
+import { type Act, Operator } from '../../support/advice.js';
 import { startProgram } from '../../support/consoles.js';
 import { cli, falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';

@@ -15,8 +15,7 @@ import { sleep } from '../../../src/lib/time.js';
 import { FaultyDisk, whyNoFaultyDisk } from '../../support/faulty-disk.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { fillUp, ownMemoryFileSystem } from '../../support/memory-file-system.js';
-import { run, whyNoNamespaces } from '../../support/network.js';
-import type { Ran } from '../../support/network.js';
+import { type Ran, run, whyNoNamespaces } from '../../support/network.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 
 type Test = Parameters<Parameters<typeof t.test>[0]>[0];

@@ -1,8 +1,7 @@
 /** The volumes of logs, of images and of shared memory fill up, each on all hosts at once. */
 import { dirname, join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { fillVolume, mountVolume, whyNoVolumes } from '../../faults/volumes.js';
 import { shmDirectory } from '../../../src/api/directory/cluster.js';
@@ -10,8 +9,7 @@ import { mebibyte } from '../../../src/lib/disks.js';
 import { fillUp, ownMemoryFileSystem } from '../../support/memory-file-system.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { redisCli, withPassive } from '../../support/passive.js';
-import { Bed } from '../../support/steps/bed.js';
-import type { Step } from '../../support/steps/bed.js';
+import { Bed, type Step } from '../../support/steps/bed.js';
 import { reboot } from '../../support/steps/disks.js';
 import { falcon } from '../../support/live-cluster.js';
 

@@ -15,8 +15,7 @@ import { temporaryDirectory } from '../../support/directory.js';
 import { FakeHosts } from '../../support/fake-hosts.js';
 import { cli, falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
-import { Bed, down, fillMs, withProtection } from '../../support/steps/bed.js';
-import type { Step } from '../../support/steps/bed.js';
+import { Bed, down, fillMs, type Step, withProtection } from '../../support/steps/bed.js';
 
 const timeout = 900_000;
 const skip = whyNoNamespaces() ?? whyNoVolumes() ?? false;

@@ -5,8 +5,7 @@ import { once } from 'node:events';
 import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';
 import { loadConfig } from '../../../src/api/directory/cluster.js';

@@ -7,11 +7,9 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { execute, Session } from '../../chaos/programs.js';
-import type { Argv } from '../../chaos/programs.js';
+import { type Argv, execute, Session } from '../../chaos/programs.js';
 import { databaseArguments } from '../../../cluster/demo/askers.js';
 import { reach } from '../../../cluster/demo/stage.js';
 import { fillVolume, whyNoVolumes } from '../../faults/volumes.js';

@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';

@@ -3,8 +3,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';

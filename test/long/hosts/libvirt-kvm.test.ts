@@ -1,8 +1,7 @@
 /** protect, a failover and unprotect under KVM, with the host's own CPU: a default domain, and one with Hyper-V's enlightenments. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
 import type { LibvirtResults, Profile } from '../../kvm/libvirt-inside.js';

@@ -2,8 +2,7 @@
  * Three hosts with Pacemaker, as operators have them: the resource is where clients hear the VM. When a host has trouble, Pacemaker is
  * told, moves the resource without fencing anybody, and leaves what was frozen alone.
  */
-import { spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,8 +13,7 @@ import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
-import { run, whyNoNamespaces } from '../../support/network.js';
-import type { Ran } from '../../support/network.js';
+import { type Ran, run, whyNoNamespaces } from '../../support/network.js';
 
 const resource = 'vm1';
 const answerMs = 60_000;

@@ -2,8 +2,7 @@
 import { closeSync, openSync, readdirSync, readFileSync, readlinkSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { openCluster, statusOf } from '../../../src/hosts/open-cluster.js';
 import { mebibyte } from '../../../src/lib/disks.js';

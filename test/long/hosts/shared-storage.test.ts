@@ -2,8 +2,7 @@
  * A VM with one replica, whose disk is on storage that two hosts share: it starts on the other host when its own is switched off for sure, and never runs twice, also
  * if the "dead" host comes back in the moment in which the other one begins.
  */
-import { execFileSync, spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -7,11 +7,9 @@ import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { execute, Session } from '../../chaos/programs.js';
-import type { Argv } from '../../chaos/programs.js';
+import { type Argv, execute, Session } from '../../chaos/programs.js';
 import { clientNamespace } from '../../../src/api/directory/cluster.js';
 import { verdictOf } from '../../../src/api/admin/protection.js';
 import { repositoryRoot } from '../../../src/lib/root.js';

@@ -1,13 +1,11 @@
 /** Linux gives its disks and NICs the same names after the VM has gained others, and has rebooted. */
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { newHardware } from '../../../src/api/config/hardware-config.js';
 import type { Settings } from '../../../src/lib/domain.js';
-import { withSparePorts } from '../../../src/lib/hardware.js';
-import type { Chipset } from '../../../src/lib/hardware.js';
+import { type Chipset, withSparePorts } from '../../../src/lib/hardware.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { shell } from '../../support/hardware-shell.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';

@@ -4,8 +4,7 @@ import { chmodSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { QmpClient } from '../../../src/adapters/qemu/qmp.js';
 import { nodePaths } from '../../../src/api/directory/cluster.js';

@@ -2,8 +2,7 @@
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { formerNodes } from '../../../src/api/config/membership.js';
 import { loadConfig } from '../../../src/api/directory/cluster.js';

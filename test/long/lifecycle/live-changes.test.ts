@@ -2,8 +2,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { newHardware } from '../../../src/api/config/hardware-config.js';

@@ -6,11 +6,9 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
-import { execute, outputOf, Session } from '../../chaos/programs.js';
-import type { Argv } from '../../chaos/programs.js';
+import { type Argv, execute, outputOf, Session } from '../../chaos/programs.js';
 import { idsIn, postgres, ssh } from '../../chaos/workloads.js';
 import { clientNamespace, nodePaths } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';

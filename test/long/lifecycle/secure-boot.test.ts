@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { secureUefi } from '../../../src/adapters/qemu/qemu-arguments.js';
 import { loadConfig, nodePaths } from '../../../src/api/directory/cluster.js';

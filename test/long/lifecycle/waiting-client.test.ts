@@ -10,8 +10,7 @@ import { startConsole } from '../../support/consoles.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
-import { Bed, fillMs } from '../../support/steps/bed.js';
-import type { Step } from '../../support/steps/bed.js';
+import { Bed, fillMs, type Step } from '../../support/steps/bed.js';
 
 const timeout = 900_000;
 t.setTimeout(2 * timeout);

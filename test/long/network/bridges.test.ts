@@ -3,8 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
 import type { ClusterSpec } from '../../../src/operations/create/create.js';

@@ -1,8 +1,7 @@
 /** Falcon is installed outside the checkout from `npm pack` and from a git URL. Both test the last commit. */
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
-import type { Test } from 'tap';
+import t, { type Test } from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { temporaryDirectory } from '../../support/directory.js';

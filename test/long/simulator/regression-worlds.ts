@@ -8,8 +8,7 @@ import { exchange } from '../../sim/exchange.js';
 import { OutputRule } from '../../sim/output-rule.js';
 import { requestFrame, SeedFailure } from '../../sim/run.js';
 import { otherTimes } from '../../sim/settings.js';
-import { stepNs, World } from '../../sim/world.js';
-import type { SimNode, WorldOptions } from '../../sim/world.js';
+import { type SimNode, stepNs, World, type WorldOptions } from '../../sim/world.js';
 
 const stepsPerMs = 1e6 / stepNs;
 /** Longer than a change of the safety settings may stay pending. */

@@ -14,8 +14,15 @@ import { answerRequest } from '../../../src/operations/archive/repository-status
 import { readVmPoints } from '../../../src/operations/archive/vm-points.js';
 import { Work } from '../../../src/operations/archive/work.js';
 import { findReplacement } from '../../../src/operations/lifecycle/replaced.js';
-import { servers, undoLabel } from './model.js';
-import type { Disks, Model, Point, Repository, SiteModel } from './model.js';
+import {
+  type Disks,
+  type Model,
+  type Point,
+  type Repository,
+  servers,
+  type SiteModel,
+  undoLabel,
+} from './model.js';
 import { quiet } from './programs.js';
 import type { World } from './world.js';
 

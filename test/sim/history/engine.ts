@@ -7,13 +7,15 @@ import { loadConfig, writeConfig } from '../../../src/api/directory/cluster.js';
 import { storeLayout, withLayout } from '../../../src/api/directory/disk-layout.js';
 import { refuseStandbyStart } from '../../../src/api/directory/standby.js';
 import { recordFile, storedRecord } from '../../../src/api/directory/stored-record.js';
-import { qemuVmOf, shapeOf, withShape } from '../../../src/api/directory/vm-shape.js';
-import type { ShapeSpec } from '../../../src/api/directory/vm-shape.js';
-import { historyOfDisks, resizedHistory, unknownHistory } from '../../../src/guest/disk-changes.js';
-import type { DiskHistory } from '../../../src/guest/disk-changes.js';
+import { qemuVmOf, shapeOf, type ShapeSpec, withShape } from '../../../src/api/directory/vm-shape.js';
+import {
+  type DiskHistory,
+  historyOfDisks,
+  resizedHistory,
+  unknownHistory,
+} from '../../../src/guest/disk-changes.js';
 import { DiskGenerations } from '../../../src/guest/generations.js';
-import { emptyRecord, mergeRecords } from '../../../src/guest/record.js';
-import type { ClusterRecord } from '../../../src/guest/record.js';
+import { type ClusterRecord, emptyRecord, mergeRecords } from '../../../src/guest/record.js';
 import { orderOf, pendingShape, type Shape } from '../../../src/guest/shape.js';
 import { assert } from '../../../src/lib/assert.js';
 import { mebibyte } from '../../../src/lib/disks.js';

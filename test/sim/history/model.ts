@@ -1,7 +1,6 @@
 /** What the manual promises of a VM's history, without files, hosts' records or chains. */
 import { mebibyte } from '../../../src/lib/disks.js';
-import { expired, longerOf } from '../../../src/operations/archive/retention.js';
-import type { Retention, Timed } from '../../../src/operations/archive/retention.js';
+import { expired, longerOf, type Retention, type Timed } from '../../../src/operations/archive/retention.js';
 import type { HostName } from './site.js';
 import type { RepositoryName, SiteName } from './world.js';
 

@@ -4,8 +4,13 @@ import { join } from 'node:path';
 
 import type { AdminInput, AdminMethod, AdminResult } from '../../../src/api/admin/admin-requests.js';
 import { parseConfig } from '../../../src/api/config/config.js';
-import { diskPlaces, nodeNamed, openPlace, writeConfig } from '../../../src/api/directory/cluster.js';
-import type { ClusterPlace } from '../../../src/api/directory/cluster.js';
+import {
+  type ClusterPlace,
+  diskPlaces,
+  nodeNamed,
+  openPlace,
+  writeConfig,
+} from '../../../src/api/directory/cluster.js';
 import { newSecret, writeSecret } from '../../../src/api/directory/secret.js';
 import type { Build } from '../../../src/hosts/host.js';
 import { LocalHost } from '../../../src/hosts/local-host.js';

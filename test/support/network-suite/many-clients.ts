@@ -3,8 +3,7 @@
  * Any other line sends a PING on each, and prints how many answer.
  */
 import { once } from 'node:events';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 
 const [host, port, count] = process.argv.slice(2);

@@ -1,8 +1,6 @@
 /** Debian's network programs in the guest. Where the host's kernel may lack a feature, the other end is a plain QEMU guest. */
-import { inBackground, keepEchoing, moves, program, soon } from './scenario.js';
-import type { Scenario } from './scenario.js';
-import { clientAddress, guestAddress, peerAddress } from './site.js';
-import type { Site } from './site.js';
+import { inBackground, keepEchoing, moves, program, type Scenario, soon } from './scenario.js';
+import { clientAddress, guestAddress, peerAddress, type Site } from './site.js';
 
 /** iproute2's. The shell would run its own. */
 const ip = '/bin/ip';

@@ -4,10 +4,8 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
-import { here } from './scenario.js';
-import type { Scenario } from './scenario.js';
-import { clientAddress, guestAddress } from './site.js';
-import type { Site } from './site.js';
+import { here, type Scenario } from './scenario.js';
+import { clientAddress, guestAddress, type Site } from './site.js';
 
 const connections = 12;
 const client = ['python3', join(repositoryRoot, here, 'last-reply.py'), String(connections)] as const;

@@ -5,10 +5,8 @@ import { ssh } from '../../chaos/workloads.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { falcon } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';
-import { here, inBackground, moves, program, soon } from './scenario.js';
-import type { Scenario } from './scenario.js';
-import { clientAddress, connectionsMax, guestAddress } from './site.js';
-import type { Site } from './site.js';
+import { here, inBackground, moves, program, type Scenario, soon } from './scenario.js';
+import { clientAddress, connectionsMax, guestAddress, type Site } from './site.js';
 
 const pings = (site: Site, address: string): Promise<boolean> =>
   site.run('client', 'busybox', 'ping', '-c', '1', '-W', '2', address).then(

@@ -4,8 +4,7 @@ import { truncateSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 
-import { outputOf, Session } from '../../chaos/programs.js';
-import type { Argv } from '../../chaos/programs.js';
+import { type Argv, outputOf, Session } from '../../chaos/programs.js';
 import { ssh } from '../../chaos/workloads.js';
 import { oneEmulated, qemuArguments } from '../../../src/adapters/qemu/qemu-arguments.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
@@ -14,8 +13,7 @@ import { assert } from '../../../src/lib/assert.js';
 import type { DiskPlace } from '../../../src/lib/disks.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { qemuBinary } from '../../qemu/lab.js';
-import { guestImage } from '../../qemu/redis-guest.js';
-import type { GuestImage } from '../../qemu/redis-guest.js';
+import { guestImage, type GuestImage } from '../../qemu/redis-guest.js';
 import { LiveCluster } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';
 

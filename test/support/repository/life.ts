@@ -20,11 +20,9 @@ import type { Point } from '../../../src/operations/archive/catalog.js';
 import { removePoints, verifyPoints } from '../../../src/operations/archive/point-commands.js';
 import { chainOf, nameAt } from '../../../src/operations/archive/points.js';
 import type { Retention } from '../../../src/operations/archive/retention.js';
-import { roomUsed, withFaults } from './faulty-files.js';
-import type { Faults } from './faulty-files.js';
+import { type Faults, roomUsed, withFaults } from './faulty-files.js';
 import { day, hour, quiet, start } from './model-vm.js';
-import { clusterBytes, clusters } from './small-vm.js';
-import type { SmallVm } from './small-vm.js';
+import { clusterBytes, clusters, type SmallVm } from './small-vm.js';
 
 export const events = [
   'killed',

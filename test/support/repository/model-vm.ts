@@ -6,11 +6,15 @@ import type { ChunkDigests } from '../../../src/adapters/archive/delta-reference
 import { qcow2Writer } from '../../../src/adapters/archive/image-writer.js';
 import { unknownHistory } from '../../../src/guest/disk-changes.js';
 import { pump } from '../../../src/operations/archive/archive-store.js';
-import { Catalog } from '../../../src/operations/archive/catalog.js';
-import type { Point } from '../../../src/operations/archive/catalog.js';
+import { Catalog, type Point } from '../../../src/operations/archive/catalog.js';
 import { openTarget } from '../../../src/operations/archive/repository-link.js';
-import { addPoint, openRepository } from '../../../src/operations/archive/repository.js';
-import type { Base, Received, RepositoryOrder } from '../../../src/operations/archive/repository.js';
+import {
+  addPoint,
+  type Base,
+  openRepository,
+  type Received,
+  type RepositoryOrder,
+} from '../../../src/operations/archive/repository.js';
 import { Work } from '../../../src/operations/archive/work.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 

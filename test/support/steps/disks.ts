@@ -9,12 +9,10 @@ import { hang } from '../../faults/gray-faults.js';
 import { fillVolume } from '../../faults/volumes.js';
 import { timeoutOf } from '../../../src/api/config/timeouts.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
-import { falcon } from '../live-cluster.js';
-import type { LiveCluster } from '../live-cluster.js';
+import { falcon, type LiveCluster } from '../live-cluster.js';
 import { redisCli } from '../passive.js';
 import { cutPower } from '../power-cut.js';
-import { answerMs, fillMs } from './bed.js';
-import type { Step } from './bed.js';
+import { answerMs, fillMs, type Step } from './bed.js';
 import { draw } from './passive.js';
 
 const stored = async (cluster: LiveCluster): Promise<string[]> =>

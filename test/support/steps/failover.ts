@@ -7,12 +7,10 @@ import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { startProgram } from '../consoles.js';
-import { cli, falcon } from '../live-cluster.js';
-import type { LiveCluster } from '../live-cluster.js';
+import { cli, falcon, type LiveCluster } from '../live-cluster.js';
 import type { Ran } from '../network.js';
 import { allRounds } from '../rounds.js';
-import { fillMs } from './bed.js';
-import type { Step } from './bed.js';
+import { fillMs, type Step } from './bed.js';
 import { hasEnded } from '../processes.js';
 
 const gone = (pid: number, cluster: LiveCluster): Promise<boolean> =>

@@ -10,8 +10,7 @@ import { run } from '../network.js';
 import { redisCli, withPassive } from '../passive.js';
 import { allRounds } from '../rounds.js';
 import { expectServed } from '../serving.js';
-import { answerMs } from './bed.js';
-import type { Step } from './bed.js';
+import { answerMs, type Step } from './bed.js';
 
 /** Appends the guest's time to a list, and returns it: no other guest would say the same. */
 export const draw =

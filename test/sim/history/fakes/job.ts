@@ -1,6 +1,5 @@
 /** Replaces src/daemon/archive/job.ts: the scheduler's `falcon backup` runs in this process. */
-import { reportedOutcome } from '../../../../src/daemon/archive/job.js';
-import type { ArchiveJob } from '../../../../src/daemon/archive/job.js';
+import { type ArchiveJob, reportedOutcome } from '../../../../src/daemon/archive/job.js';
 import { messageOf } from '../../../../src/lib/errors.js';
 import { falcon, track } from '../programs.js';
 import { World } from '../world.js';
