@@ -4,13 +4,14 @@ import type { CallOptions } from '../../src/api/admin/client.js';
 import { askPrimary, fetchAll, primaryOver } from '../../src/operations/replicas.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
+import { formats } from '../../src/lib/formats.js';
 
 /** Three hosts of which `leader()` leads, and what they answer when they are asked for a copy. */
 function place(leader: () => string, copy: (host: string) => Promise<unknown>): OpenCluster {
   const host = (name: string): unknown => ({
     ask: (method: string) =>
       method === 'status'
-        ? Promise.resolve({ node: name, role: name === leader() ? 'primary' : 'backup', view: 1, peers: [] })
+        ? Promise.resolve({ node: name, role: name === leader() ? 'primary' : 'backup', view: 1, peers: [], formats })
         : copy(name),
   });
   return { config: { nodes: ['h1', 'h2', 'h3'].map((name) => ({ name })) }, host } as unknown as OpenCluster;
@@ -60,7 +61,7 @@ t.test('without a majority it is refused at once', async (t) => {
   const status = (node: string): Promise<unknown> => {
     if (node !== 'h1') return Promise.reject(new FalconError('HOST_UNREACHABLE', node));
     asked++;
-    return Promise.resolve({ node, role: 'candidate', view: 1, peers: [] });
+    return Promise.resolve({ node, role: 'candidate', view: 1, peers: [], formats });
   };
   const hosts = {
     config: { nodes: ['h1', 'h2', 'h3'].map((name) => ({ name })) },

@@ -150,7 +150,7 @@ void t.test('members are compared with the guest, not with the host that it has 
   t.equal(cpus.mismatch(1), null);
   loaded = 2_400_000;
   t.match(cpus.mismatch(1), /^h2 has a TSC of 2000000 kHz .* 2400000 kHz$/);
-  t.equal(cpus.mismatch(2), null, 'an older release is accepted');
+  t.equal(cpus.mismatch(2), null, 'a witness is accepted');
   cpus.met(1, { ...intel, tscScaling: true });
   t.equal(cpus.mismatch(1), null, 'a new host is judged afresh');
 });
@@ -194,9 +194,9 @@ void t.test('doctor and member replace name what a host lacks', async (t) => {
 });
 
 void t.test('placement finds hosts that fit the model and each other', async (t) => {
-  const placed = async (fleet: CpuHost[], cpuModel: string | null, obeys = true): Promise<string> => {
+  const placed = async (fleet: CpuHost[], cpuModel: string | null): Promise<string> => {
     const place = (except: readonly string[]): Promise<string[]> => {
-      const left = Object.keys(fleet).filter((name) => !obeys || !except.includes(name));
+      const left = Object.keys(fleet).filter((name) => !except.includes(name));
       return left.length < 3
         ? Promise.reject(new FalconError('CHANGE_REFUSED', ''))
         : Promise.resolve(left.slice(0, 3));
@@ -208,7 +208,6 @@ void t.test('placement finds hosts that fit the model and each other', async (t)
   t.equal(await placed([haswell, icelake, icelake, icelake], 'Icelake-Server-v6'), '1 2 3');
   t.equal(await placed([icelake, epyc, icelake, epyc, epyc], null), '1 3 4');
   t.equal(await placed([icelake, epyc, icelake, epyc], null), '0 1 2', 'init explains why none fit');
-  t.equal(await placed([icelake, epyc, epyc, epyc], null, false), '0 1 2', 'an older manager');
 });
 
 void t.test('a failed trial boot names the missing features', (t) => {
