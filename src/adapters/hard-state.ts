@@ -18,10 +18,11 @@ import type { HardState } from '../consensus/types.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { FileHandle, FileSystem } from '../ports/file-system.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
+import { nodeFile } from '../state/node-files.js';
 import type { View } from '../wire/viewstamp.js';
 import { crc32c } from '../wire/crc32c.js';
 
-const fileName = 'hard-state';
+const fileName = nodeFile('', 'hardState');
 const magic = 0x48434c46; // "FLCH"
 const version = 1;
 const slotBytes = 512;

@@ -1,5 +1,4 @@
 /** A member of a fleet's manager: the log of this replica, its lease and its admin interface, joined to src/manager. */
-import { join } from 'node:path';
 import type { Logger } from 'pino';
 
 import type { NativeReplica } from '../adapters/addon/native.js';
@@ -25,6 +24,7 @@ import { Manager } from '../manager/manager.js';
 import { checkedHost, orderOf } from '../manager/order.js';
 import { simulatedHosts, simulatedVms } from '../manager/simulator.js';
 import { type DataPlane, entryKinds, type PlaneEvent } from '../ports/data-plane.js';
+import { nodeFile } from '../state/node-files.js';
 import { decodeEntry } from '../wire/entry.js';
 import { Journal } from './observe/journal.js';
 
@@ -47,7 +47,7 @@ export class FleetMember implements LogReader {
   constructor(cluster: Cluster, node: NodeConfig, { replica, logger }: FleetPorts) {
     this.secret = cluster.secret;
     this.kvm = new KvmHosts(cluster.config.cluster);
-    this.journal = new Journal(join(nodePaths(cluster.directory, node.name).directory, 'fleet-events'));
+    this.journal = new Journal(nodeFile(nodePaths(cluster.directory, node.name).directory, 'fleetEvents'));
     const lastOp = this.journal.read().at(-1)?.op ?? 0;
     this.manager = new Manager(entriesOf(replica), replica.recovered().firstOp === 1, {
       now: () => this.now(),

@@ -1,6 +1,4 @@
 /** The part of the cluster record (record.ts) that records which images the VM's CD-ROM drives hold. */
-import { areCounts } from '../wire/disk-history.js';
-import { fieldsOf } from '../wire/unpacked.js';
 import type { View } from '../wire/viewstamp.js';
 
 export interface Drive {
@@ -77,33 +75,4 @@ export function mediaAtStart(stored: MediaOrder, configured: readonly Drive[]): 
 
 export function imagesOf({ drives, rescue, nextRescue }: Media): string[] {
   return [...drives, rescue, nextRescue].flatMap((one) => one?.image ?? []);
-}
-
-export function isMediaOrder(value: unknown): value is MediaOrder {
-  const { view, count, edits, drives, rescue, nextRescue } = fieldsOf<MediaOrder>(value);
-  return (
-    areCounts([view, count, edits]) &&
-    Array.isArray(drives) &&
-    drives.every(isDrive) &&
-    [rescue, nextRescue].every((one) => one === null || isRescueImage(one))
-  );
-}
-
-function isDrive(value: unknown): boolean {
-  const { name, image, label } = fieldsOf<LabelledDrive>(value);
-  return (
-    typeof name === 'string' &&
-    (image === null || isDigest(image)) &&
-    (label === null || typeof label === 'string')
-  );
-}
-
-function isRescueImage(value: unknown): boolean {
-  const { image, label } = fieldsOf<RescueImage>(value);
-  return isDigest(image) && typeof label === 'string';
-}
-
-/** It becomes part of a path. */
-function isDigest(value: unknown): boolean {
-  return typeof value === 'string' && /^[0-9a-f]{64}$/.test(value);
 }

@@ -7,13 +7,11 @@
  * order.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { areCounts } from '../wire/disk-history.js';
-import { fieldsOf } from '../wire/unpacked.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import { isMediaOrder, laterMedia, type MediaOrder } from './media.js';
-import { type ArchiveRun, isArchiveRun, isScheduleOrder, later, type ScheduleOrder } from './schedule.js';
-import { isLaterOrder, isShapeOrder, type ShapeOrder } from './shape.js';
-import { type DesiredState, desiredStates, type HaltCause, haltCauses } from './verdict.js';
+import { laterMedia, type MediaOrder } from './media.js';
+import { type ArchiveRun, later, type ScheduleOrder } from './schedule.js';
+import { isLaterOrder, type ShapeOrder } from './shape.js';
+import { type DesiredState, type HaltCause } from './verdict.js';
 
 export interface PowerOrder {
   /** Of two power orders, the later view wins, and within a view the higher `count`. */
@@ -116,47 +114,4 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
 
 export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
   return mergeRecords(record, part) === record;
-}
-
-export function isRecordEntry(value: unknown): value is RecordEntry {
-  const {
-    power,
-    hosts,
-    disks,
-    halt,
-    shape,
-    media,
-    schedule,
-    backupRun,
-    protocol = 0,
-  } = fieldsOf<RecordEntry>(value);
-  const { view, count, desired, graceMs, pressedBootOp = 0 } = fieldsOf<PowerOrder>(power);
-  return (
-    areCounts([view, count, graceMs, pressedBootOp, protocol]) &&
-    desiredStates.some((one) => one === desired) &&
-    (halt === undefined || haltCauses.some((one) => one === halt)) &&
-    (shape === undefined || isShapeOrder(shape)) &&
-    (media === undefined || isMediaOrder(media)) &&
-    (schedule === undefined || isScheduleOrder(schedule)) &&
-    (backupRun === undefined || isArchiveRun(backupRun)) &&
-    Array.isArray(hosts) &&
-    hosts.every(isHost) &&
-    Array.isArray(disks) &&
-    disks.every(isDiskSize)
-  );
-}
-
-function isHost(value: unknown): boolean {
-  const { node, incarnation, address, fallbacks = [], port, ssh } = fieldsOf<MemberHost>(value);
-  return (
-    areCounts([node, incarnation, port]) &&
-    Array.isArray(fallbacks) &&
-    [address, ...(fallbacks as unknown[])].every((one) => typeof one === 'string') &&
-    (ssh === null || typeof ssh === 'string')
-  );
-}
-
-function isDiskSize(value: unknown): boolean {
-  const { name, sizeMiB } = fieldsOf<DiskSize>(value);
-  return typeof name === 'string' && areCounts([sizeMiB]);
 }

@@ -3,10 +3,9 @@
  * (record.ts). Times are milliseconds since 1970.
  */
 import { bounds } from '../lib/bounds.js';
-import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 import type { DiskDifferences } from './disk-differences.js';
-import { isTenure, isUnsettled, type Tenure } from './tenure.js';
+import { isUnsettled, type Tenure } from './tenure.js';
 
 /**
  * The version of a replicated setting. The one from the later view wins, and within a view the one with the
@@ -200,77 +199,4 @@ export function stateOf(
 export function hasWarning(findings: ArchiveFindings | undefined): boolean {
   const { warnings = [], crashReason = null, damaged = 0 } = findings ?? {};
   return warnings.length > 0 || crashReason !== null || damaged > 0;
-}
-
-export function isScheduleOrder(value: unknown): value is ScheduleOrder {
-  const {
-    view,
-    count,
-    since,
-    former = [],
-    schedule,
-    diskDamageAt = 0,
-    disksDiffer = false,
-    diskGroups = [],
-    tenure,
-    revertedAfter = 0,
-  } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
-  const {
-    everyMs,
-    target,
-    repository,
-    keepDaily,
-    keepWeekly,
-    timeOfDayMs = 0,
-    rateMiBPerSecond = 0,
-  } = (schedule ?? {}) as Record<keyof Schedule, unknown>;
-  const isSchedule =
-    areCounts([everyMs, keepDaily, keepWeekly, rateMiBPerSecond]) &&
-    areTimes([timeOfDayMs]) &&
-    areTexts([target, repository]);
-  return (
-    typeof disksDiffer === 'boolean' &&
-    (tenure === undefined || isTenure(tenure)) &&
-    Array.isArray(diskGroups) &&
-    areCounts(diskGroups) &&
-    areTimes([since, diskDamageAt]) &&
-    areCounts([view, count, revertedAfter]) &&
-    Array.isArray(former) &&
-    former.every(isFormerRepository) &&
-    (schedule === null || isSchedule)
-  );
-}
-
-function isFormerRepository(value: unknown): boolean {
-  const { target, repository, until } = (value ?? {}) as Record<keyof FormerRepository, unknown>;
-  return areTexts([target, repository]) && areTimes([until]);
-}
-
-export function isArchiveRun(value: unknown): value is ArchiveRun {
-  const run = (value ?? {}) as Record<keyof ArchiveRun, unknown>;
-  return (
-    areCounts([run.view, run.count]) &&
-    areTimes([run.startedAt, run.endedAt, run.succeededAt]) &&
-    areTexts([run.repository, run.detail]) &&
-    (run.findings === undefined || areFindings(run.findings)) &&
-    typeof run.ok === 'boolean'
-  );
-}
-
-function areFindings(value: unknown): boolean {
-  const { warnings, crashReason, damaged, verifiedAt } = (value ?? {}) as Record<
-    keyof ArchiveFindings,
-    unknown
-  >;
-  const texts = [crashReason, verifiedAt].filter((one) => one !== null);
-  return Array.isArray(warnings) && areTexts(warnings) && areTexts(texts) && areCounts([damaged]);
-}
-
-function areTexts(values: readonly unknown[]): boolean {
-  return values.every((one) => typeof one === 'string');
-}
-
-/** Whether all values are timestamps small enough to be converted to dates. */
-function areTimes(values: readonly unknown[]): boolean {
-  return areCounts(values) && values.every((one) => one < 2 ** 47);
 }

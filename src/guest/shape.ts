@@ -8,7 +8,6 @@
  *
  * A disk or NIC can also be added without a boot (src/engine/vm/hot-plug.ts).
  */
-import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
 
 export interface Shape {
@@ -127,31 +126,4 @@ export function judgeOffer(
   if (!isLaterOrder(order, own.known) || order.current.id === own.ownId) return 'ignore';
   if (awaitsHotPlug(order, own.ownId)) return 'join';
   return own.hasGuest && own.view > view ? 'supersede' : 'adopt';
-}
-
-export function isShapeOrder(value: unknown): value is ShapeOrder {
-  const { view, count, current, next, earlier, hotPlug } = (value ?? {}) as Record<keyof ShapeOrder, unknown>;
-  return (
-    areCounts([view, count]) &&
-    isShape(current) &&
-    (next === null || isShape(next)) &&
-    (hotPlug === undefined || isHotPlugState(hotPlug)) &&
-    Array.isArray(earlier) &&
-    earlier.every((id) => typeof id === 'string')
-  );
-}
-
-export function isShapeOffer(value: unknown): value is ShapeOffer {
-  const { order, view } = (value ?? {}) as Record<keyof ShapeOffer, unknown>;
-  return isShapeOrder(order) && areCounts([view]);
-}
-
-function isHotPlugState(value: unknown): boolean {
-  const { from, isComplete } = (value ?? {}) as Record<keyof HotPlugState, unknown>;
-  return typeof from === 'string' && typeof isComplete === 'boolean';
-}
-
-function isShape(value: unknown): boolean {
-  const { id, spec } = (value ?? {}) as Record<keyof Shape, unknown>;
-  return typeof id === 'string' && typeof spec === 'string';
 }

@@ -2,8 +2,6 @@
  * Which cluster may serve a VM. Its repository has one owner, and a term that grows with each change of owner. A cluster
  * remembers what it has last learned of that in its record, so a replaced one stays so while the repository is away.
  */
-import { areCounts } from '../wire/disk-history.js';
-import { fieldsOf } from '../wire/unpacked.js';
 
 /** As a repository has stored it. */
 export interface Ownership {
@@ -54,14 +52,4 @@ export function successorOf(cluster: string, known: Tenure | null, found: Owners
 /** Whether it ends only by the repository's answer, and not with the schedule. */
 export function isUnsettled(tenure: Tenure | null): boolean {
   return tenure?.isClaimed === true || tenure?.successor !== undefined;
-}
-
-export function isTenure(value: unknown): value is Tenure {
-  const { target, repository, term, isClaimed = true, successor = '' } = fieldsOf<Tenure>(value);
-  return (
-    [target, successor].every((one) => typeof one === 'string') &&
-    (repository === null || typeof repository === 'string') &&
-    areCounts([term]) &&
-    isClaimed === true
-  );
 }

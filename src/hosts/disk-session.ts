@@ -25,7 +25,7 @@ import { lockArchive } from '../adapters/archive/disk-archive.js';
 import { verdictOf } from '../api/admin/protection.js';
 import { diskPlaces, nodeNamed, nodePaths } from '../api/directory/cluster.js';
 import { returningDisks, storeLayout, withLayout } from '../api/directory/disk-layout.js';
-import { standbyRecord, type StandbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
+import { standbyRecord, storeStandbyRecord } from '../api/directory/standby.js';
 import {
   storedDiskOrigin,
   storedRecord,
@@ -37,6 +37,7 @@ import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { monotonicMs, waitUntil } from '../lib/time.js';
+import type { StandbyRecord } from '../state/member-schemas.js';
 import type { NotedDisks } from './host.js';
 import { backupSource, type LocalHost } from './local-host.js';
 import { Permit } from './permit.js';

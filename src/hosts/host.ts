@@ -7,13 +7,13 @@ import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js'
 import type { EventRecord } from '../api/admin/events.js';
 import type { DiskPlacement } from '../api/directory/disk-placement.js';
 import type { SecretState, SecretStep } from '../api/directory/secret.js';
-import type { StandbyRecord } from '../api/directory/standby.js';
 import type { storedRecord } from '../api/directory/stored-record.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Finding } from '../lib/finding.js';
 import type { Formats } from '../lib/formats.js';
+import type { StandbyRecord } from '../state/member-schemas.js';
 import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { StopCondition } from './stop-condition.js';

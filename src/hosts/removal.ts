@@ -16,19 +16,8 @@ import {
 } from '../api/directory/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { renameAside } from '../lib/rename-aside.js';
+import { isNodeFile } from '../state/node-files.js';
 import { hostedClusters } from './unit.js';
-
-/** What replicas of any release make in their directory. */
-const replicaFiles = [
-  'wal|disks|lock|(backup|disk-update)\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse|disk-history',
-  'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
-  '(disks|disk-(identity|update)|standby|remembered|cluster-record|checked-paths|handover|lan|backup-(targets|history))\\.json',
-  '(admin|vm|qmp|qemu|ready|vnc|tty|in)\\.sock',
-  '(falcond|qemu)\\.pid|(falcond|qemu|console)\\.log|events\\.jsonl',
-  'core\\.unused|core-\\d{8}T\\d{6}|\\.falcon-[\\w-]+',
-];
-/** Also rotated, or not yet renamed into place. */
-const ofReplica = new RegExp(`^(${replicaFiles.join('|')})(\\.\\d+|\\.new(-\\d+)?)?$`);
 
 /** Returns the paths that stay. The replicas have been stopped. Errors: DESTROY_FAILED. */
 export function removeClusterFiles(place: ClusterPlace): string[] {
@@ -153,7 +142,7 @@ class Removal {
     const parent = dirname(path);
     if (this.spared.has(path)) return true;
     if (parent === mediaDirectory(this.directory)) return !/^([0-9a-f]{64}|partial-.*)$/.test(basename(path));
-    if (this.depth(path) === 2 && this.isNodeFolder(parent)) return !ofReplica.test(basename(path));
+    if (this.depth(path) === 2 && this.isNodeFolder(parent)) return !isNodeFile(basename(path));
     return basename(parent) === 'disks' && this.depth(path) === 3 && !this.images.has(basename(path));
   }
 

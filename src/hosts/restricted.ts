@@ -20,6 +20,7 @@ import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord } from '../lib/forced-file.js';
 import { addressesOf } from '../paths/pairs.js';
+import { nodeFile } from '../state/node-files.js';
 import type { HostHandlers, HostParams } from './host-requests.js';
 import { clusterHere, replicaHere } from './hosted.js';
 import type { LaunchMethod } from './launch-requests.js';
@@ -33,7 +34,7 @@ const served = /(?:^| )falcon-host (serve|(?:receive|receive-disks|console) [a-z
 const setIdBits = 0o6000;
 
 /** In a node's directory: the paths that the host's operator has approved, and the state from which a first start derives them. */
-const approvals = ['checked-paths.json', 'backup-targets.json', 'remembered.json'];
+const approvals = (['checkedPaths', 'backupTargets', 'remembered'] as const).map((key) => nodeFile('', key));
 
 /** The arguments of `falcon-host` in what the client asked sshd to run. Errors: HOST_RESTRICTED. */
 export function requestedWords(command: string | undefined): string[] {

@@ -18,8 +18,8 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 
-import { crashRecordName } from '../../src/adapters/disks/crash-record.js';
 import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';
+import { nodeFile } from '../../src/state/node-files.js';
 
 export const pageBytes = 4096;
 export const pagesAMiB = mebibyte / pageBytes;
@@ -102,7 +102,7 @@ export class HostStorage {
 
   /** A replica sees it by the image's times, which are those of no simulated clock. */
   private noticeForeignWrite(): void {
-    rmSync(join(this.directory, crashRecordName), { force: true });
+    rmSync(nodeFile(this.directory, 'diskHistory'), { force: true });
   }
 
   /** A new host, whose configuration has a disk of `bytes`. */

@@ -1,7 +1,7 @@
 /** Silent corruption of a server's image, while clients write and hosts die. A scrub has to repair it, or to report it. */
 import { statSync, utimesSync } from 'node:fs';
 
-import type { Pass } from '../../src/daemon/scrub/state.js';
+import type { Pass } from '../../src/state/scrub-state.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { hasScrub } from '../../src/wire/previous-protocol.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { ForcedLog, hadCleanStop } from '../../src/daemon/state/forced-log.js';
+import { ForcedLog } from '../../src/daemon/state/forced-log.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const open = (directory: string, otherwise = true): ForcedLog => new ForcedLog(directory, () => otherwise);
@@ -31,11 +31,7 @@ t.test('the configuration of today says nothing of what was written yesterday', 
   t.equal(open(wal, false).whole, true, 'disk, a crash, then memory');
 });
 
-t.test('a log of an earlier version, and a damaged word', async (t) => {
-  const node = temporaryDirectory(t);
-  t.equal(hadCleanStop(node), false);
-  writeFileSync(join(node, 'clean-stop'), '');
-  t.equal(hadCleanStop(node), true);
+t.test('a log without a marker, and a damaged one', async (t) => {
   const wal = temporaryDirectory(t);
   t.equal(open(wal, false).whole, false);
   writeFileSync(join(wal, 'forced'), '');

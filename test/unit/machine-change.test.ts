@@ -10,12 +10,14 @@ import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js'
 import { whyNotHotPluggable } from '../../src/api/directory/hot-plug.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { describeMachine, machineDigest, type MachineState } from '../../src/guest/machine.js';
-import { isMediaOrder, laterMedia, mediaAtStart, type MediaOrder } from '../../src/guest/media.js';
+import { laterMedia, mediaAtStart, type MediaOrder } from '../../src/guest/media.js';
+import { emptyRecord } from '../../src/guest/record.js';
 import { hotPlugOrder, judgeOffer, orderOf } from '../../src/guest/shape.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { untilApplied } from '../../src/operations/hardware/running-machine.js';
 import { addDisk, addNic, setResources, type ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import { isRecordEntry } from '../../src/state/record-schema.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const [a, b] = ['a'.repeat(64), 'b'.repeat(64)];
@@ -31,8 +33,13 @@ void t.test('an edit of the configuration supersedes the stored images, and a la
   t.same(edited.drives, [{ name: 'cd', image: b, label: null }]);
   t.same([laterMedia(order, edited), laterMedia(edited, order)], [edited, edited]);
   t.match(laterMedia(edited, { ...order, count: 2 }), { count: 2 });
-  t.ok(isMediaOrder(edited));
-  t.notOk(isMediaOrder({ ...order, drives: [{ name: 'cd', image: '../secret', label: null }] }));
+  t.ok(isRecordEntry({ ...emptyRecord, media: edited }));
+  t.notOk(
+    isRecordEntry({
+      ...emptyRecord,
+      media: { ...order, drives: [{ name: 'cd', image: '../secret', label: null }] },
+    }),
+  );
   t.end();
 });
 

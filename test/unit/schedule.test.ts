@@ -5,10 +5,11 @@ import { AllowedPaths } from '../../src/api/host/allowed-paths.js';
 import { parseTarget } from '../../src/api/archive/target.js';
 import { parseTimeOfDay } from '../../src/cli/time-of-day.js';
 import { reportedOutcome } from '../../src/daemon/archive/job.js';
-import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
+import { covers, emptyRecord, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, hasWarning, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { scheduleProblem } from '../../src/operations/observe/schedule-text.js';
+import { isRecordEntry } from '../../src/state/record-schema.js';
 import { codeOf } from '../support/error-code.js';
 
 const hour = 3_600_000;

@@ -13,7 +13,7 @@ import {
   recordOf,
   splitDigests,
 } from '../../src/daemon/scrub/digests.js';
-import { dueForMs } from '../../src/daemon/scrub/state.js';
+import { dueForMs } from '../../src/state/scrub-state.js';
 import { damagedAmong } from '../../src/daemon/scrub/verdict.js';
 import { unnumbered } from '../../src/guest/generations.js';
 import { type DiskPlace, mebibyte } from '../../src/lib/disks.js';

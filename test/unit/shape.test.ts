@@ -9,7 +9,7 @@ import { type ClusterConfig, parseConfig } from '../../src/api/config/config.js'
 import { newDevicesOf } from '../../src/api/directory/next-shape.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { termsOf } from '../../src/daemon/setup/terms.js';
-import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
+import { covers, emptyRecord, mergeRecords } from '../../src/guest/record.js';
 import {
   followsOrder,
   judgeOffer,
@@ -32,6 +32,7 @@ import {
   type ShapeEdit,
 } from '../../src/operations/hardware/shape-edits.js';
 import { pinSlots } from '../../src/operations/hardware/shape-sync.js';
+import { isRecordEntry } from '../../src/state/record-schema.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
 

@@ -5,7 +5,6 @@ import t from 'tap';
 
 import { parseTarget } from '../../src/api/archive/target.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
-import { recordFile } from '../../src/api/directory/stored-record.js';
 import { emptyRecord } from '../../src/guest/record.js';
 import { formerAfter, type Schedule, type ScheduleOrder } from '../../src/guest/schedule.js';
 import { openCluster } from '../../src/hosts/open-cluster.js';
@@ -13,6 +12,7 @@ import { ownerOf } from '../../src/operations/archive/repository-directory.js';
 import { storePoint, takeSnapshot } from '../../src/operations/archive/snapshot.js';
 import { forgetRepository } from '../../src/operations/archive/vm-point-commands.js';
 import { locatePoint, readVmPoints } from '../../src/operations/archive/vm-points.js';
+import { nodeFile } from '../../src/state/node-files.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { falcon } from '../support/live-cluster.js';
 import { refusal } from '../support/refusal.js';
@@ -60,7 +60,7 @@ void t.test('names are unique across repositories, and one that is away is an er
     );
     order = after(order, scheduleOf(target, ownerOf(target).id!));
     writeFileSync(
-      recordFile(nodePaths(directory, 'h1').directory),
+      nodeFile(nodePaths(directory, 'h1').directory, 'record'),
       JSON.stringify({ ...emptyRecord, schedule: order }),
     );
     return target;

@@ -1,15 +1,15 @@
 /** One backup of a replica's disks at a time, and what a killed one leaves. */
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { nodeFile } from '../../state/node-files.js';
 import { ArchiveSnapshot, type ArchiveSource } from './archive-snapshot.js';
 import { SnapshotFiles } from './snapshot-files.js';
 import { type Lock, takeLock } from '../lock.js';
 
 /** null: another backup reads this replica. */
 export function lockArchive({ directory }: ArchiveSource): Lock | null {
-  return takeLock(join(directory, 'backup.lock'));
+  return takeLock(nodeFile(directory, 'backupLock'));
 }
 
 /** Removes what a killed backup has left at this replica. Returns false, and removes nothing, while a backup runs. */

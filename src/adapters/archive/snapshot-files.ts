@@ -6,6 +6,7 @@ import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
+import { nodeFile } from '../../state/node-files.js';
 
 /** The start time distinguishes a process from a later one with its pid. */
 const processSchema = z.object({ pid: z.int().min(2), startedAt: z.string() });
@@ -27,7 +28,7 @@ export class SnapshotFiles {
 
   constructor(nodeDirectory: string) {
     this.nodeDirectory = nodeDirectory;
-    this.directory = join(nodeDirectory, 'backup-undo');
+    this.directory = nodeFile(nodeDirectory, 'backupUndo');
     this.usersFile = join(this.directory, 'users.json');
     this.reasonFile = join(this.directory, 'aborted');
   }

@@ -9,11 +9,12 @@ import { isIP } from 'node:net';
 
 import { pack } from 'msgpackr';
 
-import { isShapeOffer, type ShapeOffer } from '../../guest/shape.js';
+import type { ShapeOffer } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { type CpuReport, isCpuReport } from '../../lib/cpu.js';
 import { common, formats, type Range } from '../../lib/formats.js';
 import type { Path } from '../../paths/pairs.js';
+import { isShapeOffer } from '../../state/record-schema.js';
 import { isMembership, type Membership } from '../../wire/membership.js';
 import { fieldsOf, isCount, unpacked } from '../../wire/unpacked.js';
 

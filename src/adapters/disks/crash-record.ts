@@ -8,7 +8,7 @@
  */
 import { readFileSync, rmSync, statSync } from 'node:fs';
 import { rm, stat } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { dirname } from 'node:path';
 
 import { pack, unpack } from 'msgpackr';
 
@@ -19,12 +19,12 @@ import { messageOf } from '../../lib/errors.js';
 import { forceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import type { CrashRecord, IntentFiles } from '../../ports/disk-notes.js';
-import { type DiskHistory, type ExtentRun, isDiskHistory, type StampRun } from '../../wire/disk-history.js';
+import { crashRecordSchema, type StoredHistory, type StoredImage } from '../../state/disk-schemas.js';
+import { nodeFile } from '../../state/node-files.js';
+import { type DiskHistory, type ExtentRun, type StampRun } from '../../wire/disk-history.js';
 import type { JournalRecord } from './disk-journal.js';
-import { changeSince, firstExtentOf, type LastWrites, type Sample, sampleExtents } from './fingerprint.js';
+import { changeSince, firstExtentOf, type LastWrites, sampleExtents } from './fingerprint.js';
 import { intendedSince, intentsOf, resetIntents } from './write-intents.js';
-
-export const crashRecordName = 'disk-history';
 
 /** The writes of a running replica, and how often they come. The simulator gives its own. */
 export interface RecordWrites {
@@ -52,21 +52,6 @@ export const backgroundRecordWrites: RecordWrites = {
   },
 };
 
-interface StoredImage {
-  readonly name: string;
-  readonly modifiedMs: number;
-  /** Extents of a block device, numbered from its start. */
-  readonly samples: readonly Sample[];
-}
-
-interface Stored {
-  /** As in `disk-identity.json`. */
-  readonly run: string;
-  readonly knownUntil: number;
-  readonly images: readonly StoredImage[];
-  readonly history: DiskHistory;
-}
-
 export class CrashRecordFile implements CrashRecord {
   readonly storeEveryMs: number;
   recovered: DiskHistory | null = null;
@@ -85,7 +70,7 @@ export class CrashRecordFile implements CrashRecord {
   private mayExist = false;
 
   constructor(directory: string, disks: readonly DiskPlace[], writes: RecordWrites) {
-    this.path = join(directory, crashRecordName);
+    this.path = nodeFile(directory, 'diskHistory');
     this.disks = disks;
     this.writes = writes;
     this.storeEveryMs = writes.storeEveryMs;
@@ -142,7 +127,7 @@ export class CrashRecordFile implements CrashRecord {
       const samples = this.isDevice[at] === true ? await sampleExtents(path, history, at) : [];
       images.push({ name, modifiedMs, samples });
     }
-    const stored: Stored = { run, knownUntil, images, history };
+    const stored: StoredHistory = { run, knownUntil, images, history };
     await this.serial.run(async () => {
       if (this.drops !== drops) return;
       this.mayExist = true;
@@ -168,10 +153,9 @@ export class CrashRecordFile implements CrashRecord {
   }
 
   /** null: there is none, or it is damaged. */
-  private read(): Stored | null {
+  private read(): StoredHistory | null {
     try {
-      const value: unknown = unpack(readFileSync(this.path));
-      return isStored(value) ? value : null;
+      return crashRecordSchema.parse(unpack(readFileSync(this.path)));
     } catch {
       return null;
     }
@@ -205,14 +189,4 @@ function extentsOf(journal: JournalRecord, sizes: readonly number[]): ExtentRun[
 
 function has(runs: readonly ExtentRun[], extent: number): boolean {
   return runs.some(([first, count]) => first <= extent && extent < first + count);
-}
-
-function isStored(value: unknown): value is Stored {
-  const { run, knownUntil, images, history } = (value ?? {}) as Partial<Stored>;
-  const isImage = (image: Partial<StoredImage> | null): boolean =>
-    typeof image?.name === 'string' && typeof image.modifiedMs === 'number' && Array.isArray(image.samples);
-  if (typeof run !== 'string' || !Number.isFinite(knownUntil) || !isDiskHistory(history)) return false;
-  const extents = firstExtentOf(history.sizes, history.sizes.length);
-  const fits = history.since === 0 && history.runs.every(([first, count]) => first + count <= extents);
-  return fits && Array.isArray(images) && images.every(isImage);
 }

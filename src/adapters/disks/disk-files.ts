@@ -7,12 +7,14 @@ import { dirname, join } from 'node:path';
 
 import { decideDisruption, type RecordDisruption } from '../../guest/disruptions.js';
 import { bounds } from '../../lib/bounds.js';
-import { diskContents, type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
-import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
+import { replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
 import { openFile } from '../../lib/open-file.js';
 import type { DiskNote, DiskNotes, FileState, GuestWrites } from '../../ports/disk-notes.js';
+import type { KeptNote } from '../../state/disk-schemas.js';
+import { nodeFile, readState } from '../../state/node-files.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { backgroundRecordWrites, CrashRecordFile, type RecordWrites } from './crash-record.js';
@@ -28,11 +30,6 @@ import { isEdited, type OrphanWrites } from './fingerprint.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 import { finishUpdate, removeUpdate } from './redo-log.js';
-
-/** With the names of the disks that it is about. */
-type KeptNote = DiskNote & { readonly names: readonly string[] };
-
-const noteName = 'disks.json';
 
 /** Changes nothing, so the disks are as valid as before once their storage is back. Errors: DISK_FAILED, CONFIG_UNREADABLE. */
 export function requireStorage(directory: string, disks: readonly DiskPlace[]): void {
@@ -66,7 +63,7 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
 
 /** null: the node has never run. Errors: CONFIG_UNREADABLE. */
 export function readNote(directory: string): KeptNote | null {
-  return readRecord(join(directory, noteName), isNote);
+  return readState(directory, 'diskNote');
 }
 
 /** Finishes an update of the stopped disks that a crash has interrupted. Errors: DISK_FAILED, CONFIG_UNREADABLE. */
@@ -89,7 +86,7 @@ export function notedDiskNames(directory: string): readonly string[] {
 export function revokeForMove(directory: string, record: RecordDisruption): void {
   const note = readNote(directory);
   if (note !== null && decideDisruption({ act: 'revoke-disks', reason: { cause: 'moved' } }, record))
-    replaceSector(join(directory, noteName), JSON.stringify({ ...note, content: 'empty' }));
+    replaceSector(nodeFile(directory, 'diskNote'), JSON.stringify({ ...note, content: 'empty' }));
 }
 
 /** The writes of a running replica. The simulator gives its own, which take simulated time. */
@@ -144,7 +141,7 @@ export class DiskNoteFile implements DiskNotes {
     this.warn = warn;
     this.writes = writes;
     requireStorage(directory, disks);
-    this.path = join(directory, noteName);
+    this.path = nodeFile(directory, 'diskNote');
     this.disks = disks;
     this.names = disks.map(({ name }) => name);
     const known = noteAfterUpdate(directory, disks);
@@ -365,18 +362,4 @@ function deviceBytes(path: string): number {
     else high = middle;
   }
   return low;
-}
-
-function isNote(value: unknown): value is KeptNote {
-  if (typeof value !== 'object' || value === null) return false;
-  const { servedView, server, chosen, content, levelAt, count, names } = value as Partial<
-    Record<keyof KeptNote, unknown>
-  >;
-  const numbers = [servedView, count, server, levelAt];
-  return (
-    typeof chosen === 'boolean' &&
-    Array.isArray(names) &&
-    numbers.every((one) => Number.isSafeInteger(one) && (one as number) >= 0) &&
-    diskContents.some((one) => one === content)
-  );
 }

@@ -8,23 +8,22 @@
  */
 import { randomUUID } from 'node:crypto';
 import { existsSync, fsyncSync, statSync } from 'node:fs';
-import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
 import { withAddedDisks } from '../../guest/generations.js';
 import { type DiskPlace, mebibyte } from '../../lib/disks.js';
-import { forceFile, readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { forceFile } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import type { DiskNote, GuestWrites } from '../../ports/disk-notes.js';
-import { type DiskHistory, isDiskHistory } from '../../wire/disk-history.js';
+import type { Identity } from '../../state/disk-schemas.js';
+import { readState, writeState, writeStateAsync } from '../../state/node-files.js';
+import { type DiskHistory } from '../../wire/disk-history.js';
 import {
   changeSince,
   DeviceSampler,
   digestOfNewest,
   fileId,
-  type Fingerprint,
   type ImageChange,
-  isFingerprint,
   isSameId,
   isUntouched,
   type LastWrites,
@@ -32,21 +31,6 @@ import {
   withImage,
   withPresentTime,
 } from './fingerprint.js';
-
-interface Seal {
-  /** Of the note. A release that knows no seals changes the note, and so voids this one. */
-  readonly levelAt: number;
-  readonly digest: string;
-  readonly history: DiskHistory;
-}
-
-interface Identity {
-  readonly directory: string;
-  readonly images: readonly Fingerprint[];
-  readonly seal: Seal | null;
-  /** New at each start. Releases that keep no write intents drop it, and so void the record of a crash (crash-record.ts). */
-  readonly run?: string;
-}
 
 interface Examined {
   /** null: they are the same. */
@@ -60,7 +44,6 @@ interface Examined {
 export class DiskIdentity {
   readonly run = randomUUID();
   private readonly directory: string;
-  private readonly path: string;
   private readonly disks: readonly DiskPlace[];
   private readonly samplers: readonly DeviceSampler[];
   private readonly writes = new Serial();
@@ -70,14 +53,13 @@ export class DiskIdentity {
 
   constructor(directory: string, disks: readonly DiskPlace[]) {
     this.directory = directory;
-    this.path = join(directory, 'disk-identity.json');
     this.disks = disks;
     this.samplers = disks.map(({ path }) => new DeviceSampler(path));
   }
 
   /** At a start, before anything touches the images. */
   examine(note: DiskNote, writes: LastWrites): Examined {
-    const known = readRecord(this.path, isIdentity);
+    const known = readState(this.directory, 'diskIdentity');
     if (known === null) return { change: null, history: null };
     const pairs = known.images.flatMap((before) => {
       const disk = this.disks.find(({ name, path }) => name === before.name && existsSync(path));
@@ -158,11 +140,11 @@ export class DiskIdentity {
   }
 
   /** Blocking: the replica does not run yet, or no longer. */
-  private write(seal: Seal | null): void {
+  private write(seal: Identity['seal']): void {
     // A modification time survives a power cut only after fsync.
     for (const { path } of this.disks) withImage(path, fsyncSync);
     const directory = fileId(statSync(this.directory, { bigint: true }));
-    const known = this.stored ?? readRecord(this.path, isIdentity);
+    const known = this.stored ?? readState(this.directory, 'diskIdentity');
     const images = this.disks.map((disk) =>
       takeFingerprint(
         disk,
@@ -170,22 +152,12 @@ export class DiskIdentity {
       ),
     );
     const identity = { directory, images, seal, run: this.run };
-    replaceFile(this.path, `${JSON.stringify(identity)}\n`);
+    writeState(this.directory, 'diskIdentity', identity);
     this.stored = identity;
   }
 
   private async store(identity: Identity): Promise<void> {
-    await replaceFileAsync(this.path, `${JSON.stringify(identity)}\n`);
+    await writeStateAsync(this.directory, 'diskIdentity', identity);
     this.stored = identity;
   }
-}
-
-function isIdentity(value: unknown): value is Identity {
-  const { directory, images, seal } = (value ?? {}) as Partial<Identity>;
-  return (
-    typeof directory === 'string' &&
-    Array.isArray(images) &&
-    images.every(isFingerprint) &&
-    (seal === null || isDiskHistory(seal?.history))
-  );
 }

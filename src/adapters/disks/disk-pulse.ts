@@ -6,18 +6,14 @@
 import { constants, statSync, utimesSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
-import { join } from 'node:path';
 
 import { compareTerms } from '../../guest/disk-origin.js';
 import { bootId } from '../../lib/boot-id.js';
 import { bounds } from '../../lib/bounds.js';
-import { forceFile, readRecord } from '../../lib/forced-file.js';
+import { forceFile } from '../../lib/forced-file.js';
 import type { DiskNote } from '../../ports/disk-notes.js';
-
-interface Pulse extends Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
-  readonly bootId: string;
-  readonly atMs: number;
-}
+import type { Pulse } from '../../state/disk-schemas.js';
+import { nodeFile, readState } from '../../state/node-files.js';
 
 const sectorBytes = 512;
 
@@ -30,9 +26,9 @@ export class DiskPulse {
   private syncedOp = 0;
 
   constructor(directory: string) {
-    this.path = join(directory, 'disk-pulse');
+    this.path = nodeFile(directory, 'diskPulse');
     try {
-      this.last = readRecord(this.path, isPulse);
+      this.last = readState(directory, 'diskPulse');
     } catch {
       this.last = null;
     }
@@ -96,10 +92,4 @@ export class DiskPulse {
 export function pulseText({ servedView, count, servedOp }: DiskNote, atMs: number): string {
   const pulse: Pulse = { bootId: bootId(), atMs, servedView, count, servedOp };
   return `${JSON.stringify(pulse).padEnd(sectorBytes - 1)}\n`;
-}
-
-function isPulse(value: unknown): value is Pulse {
-  const pulse = (value ?? {}) as Partial<Pulse>;
-  const numbers = [pulse.atMs, pulse.servedView, pulse.count, pulse.servedOp];
-  return typeof pulse.bootId === 'string' && numbers.every((one) => Number.isSafeInteger(one));
 }

@@ -13,21 +13,9 @@ import { bounds } from '../../lib/bounds.js';
 import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import type { FileState } from '../../ports/disk-notes.js';
+import type { Fingerprint, Sample } from '../../state/disk-schemas.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { deviceNumber } from '../host/host-devices.js';
-
-/** The byte offset of a page or the number of an extent of 1 MiB, and the digest of its content. */
-export type Sample = readonly [place: number, digest: string];
-
-export interface Fingerprint {
-  readonly name: string;
-  /** An inode and its birth time, or a block device's UUID or WWID; empty: the device has none. */
-  readonly id: string;
-  /** 0 for a block device. */
-  readonly modifiedMs: number;
-  /** Pages of a block device, newest first. */
-  readonly samples?: readonly Sample[];
-}
 
 /** What is known of the last writes of this member and its guest to the images. */
 export interface LastWrites {
@@ -111,19 +99,6 @@ export function isSameId(one: string, other: string): boolean {
   const [a, b] = [one, other].map((id) => /^(\d+)@(-?\d+)$/.exec(id));
   if (a == null || b == null) return one === other;
   return a[1] === b[1] && (a[2] === b[2] || a[2] === '0' || b[2] === '0');
-}
-
-export function isFingerprint(value: unknown): value is Fingerprint {
-  const { name, id, modifiedMs, samples = [] } = (value ?? {}) as Record<keyof Fingerprint, unknown>;
-  const isSample = (one: unknown): boolean =>
-    Array.isArray(one) && Number.isSafeInteger(one[0]) && typeof one[1] === 'string';
-  return (
-    typeof name === 'string' &&
-    typeof id === 'string' &&
-    typeof modifiedMs === 'number' &&
-    Array.isArray(samples) &&
-    samples.every(isSample)
-  );
 }
 
 /** Errors: DISK_FAILED. */

@@ -24,25 +24,14 @@ import { dirname, join } from 'node:path';
 
 import type { DiskLayout } from '../../guest/record.js';
 import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
-import { readRecord, replaceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
+import { syncDirectory, writeForced } from '../../lib/forced-file.js';
 import { openFile } from '../../lib/open-file.js';
-import { type DiskHistory, isDiskHistory } from '../../wire/disk-history.js';
+import type { UpdateRecord } from '../../state/disk-schemas.js';
+import { nodeFile, readState, writeState } from '../../state/node-files.js';
+import { type DiskHistory } from '../../wire/disk-history.js';
 import { DiskIdentity } from './disk-identity.js';
 import { type PageWrite, replayWrites } from './disk-journal.js';
 import { fileId, isSameId, takeFingerprint, withImage } from './fingerprint.js';
-
-interface UpdateRecord {
-  /** The identities of the node's directory and of the images, as in `disk-identity.json`. */
-  readonly directory: string;
-  /** `log`: the SHA-256 of the image's redo log; null: it has none. */
-  readonly images: readonly { readonly name: string; readonly id: string; readonly log: string | null }[];
-  readonly hasVariables: boolean;
-  /** Of the disks after the replay. */
-  readonly history: DiskHistory;
-  /** The names of the images that are staged. */
-  readonly staged?: readonly string[];
-  readonly layout?: DiskLayout;
-}
 
 /** What an update changes beside the contents of the disks. */
 export type LayoutChange = Pick<UpdateRecord, 'staged' | 'layout'>;
@@ -51,7 +40,7 @@ export type LayoutChange = Pick<UpdateRecord, 'staged' | 'layout'>;
 const headerBytes = 16;
 const zeros = Buffer.alloc(mebibyte);
 
-const recordOf = (directory: string): string => join(directory, 'disk-update.json');
+const recordOf = (directory: string): string => nodeFile(directory, 'diskUpdate');
 const logOf = ({ beside }: DiskPlace): string => `${beside}.redo`;
 const stagedSuffix = '.copy.new';
 const variablesOf = (directory: string): string => join(directory, uefiVariablesName);
@@ -115,7 +104,7 @@ export function commitLogs(
 
 /** The member must have it before the update is finished. null: there is none. Errors: CONFIG_UNREADABLE. */
 export function committedLayout(directory: string): DiskLayout | null {
-  return readRecord(recordOf(directory), isUpdateRecord)?.layout ?? null;
+  return readState(directory, 'diskUpdate')?.layout ?? null;
 }
 
 export function hasUnfinishedUpdate(directory: string): boolean {
@@ -128,7 +117,7 @@ export function hasUnfinishedUpdate(directory: string): boolean {
  * Errors: DISK_FAILED, CONFIG_UNREADABLE, those of the file system.
  */
 export function finishUpdate(directory: string, disks: readonly DiskPlace[], levelAt: number): boolean {
-  const record = readRecord(recordOf(directory), isUpdateRecord);
+  const record = readState(directory, 'diskUpdate');
   if (record === null) return true;
   for (const disk of disks) if (record.staged?.includes(disk.name) === true) install(disk);
   const isMoved = !isSameId(record.directory, fileId(statSync(directory, { bigint: true })));
@@ -198,7 +187,7 @@ function storeRecord(
     images: disks.map((disk) => ({ name: disk.name, id: takeFingerprint(disk).id, log: logDigest(disk) })),
     ...result,
   };
-  replaceFile(recordOf(directory), `${JSON.stringify(record)}\n`);
+  writeState(directory, 'diskUpdate', record);
 }
 
 /** A file is larger only by the zeros that an update has reserved. */
@@ -273,9 +262,4 @@ export function readPadded(file: number, offset: number, length: number): Buffer
   for (let done = 0, count = -1; done < length && count !== 0; done += count)
     count = readSync(file, bytes, done, length - done, offset + done);
   return bytes;
-}
-
-function isUpdateRecord(value: unknown): value is UpdateRecord {
-  const { directory, images, history } = (value ?? {}) as Partial<UpdateRecord>;
-  return typeof directory === 'string' && Array.isArray(images) && isDiskHistory(history);
 }

@@ -1,17 +1,17 @@
 /** A scrub's access to the images, and its own files. */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { join } from 'node:path';
 
 import type { DiskPlace } from '../../lib/disks.js';
 import { readText, replaceFileAsync } from '../../lib/forced-file.js';
 import type { ExtentDigests, ScrubFiles } from '../../ports/scrub-files.js';
+import { nodeFile } from '../../state/node-files.js';
 
 export function scrubFiles(
   nodeDirectory: string,
   digestExtent: (fd: number, extent: number) => Promise<ExtentDigests>,
 ): ScrubFiles {
-  const state = join(nodeDirectory, 'scrub.json');
+  const state = nodeFile(nodeDirectory, 'scrub');
   const openDigests = ({ beside }: DiskPlace): ReturnType<typeof open> =>
     open(`${beside}.digests`, constants.O_RDWR | constants.O_CREAT, 0o600);
   return {

@@ -1,7 +1,7 @@
 /** One QEMU process, started or adopted, and the daemon's ends of its channels. */
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { Socket } from 'node:net';
-import { basename, join } from 'node:path';
+import { basename } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
@@ -9,6 +9,7 @@ import { withoutReadAhead } from '../../lib/processes.js';
 import { SideJob } from '../../lib/side-job.js';
 import type { FileState } from '../../ports/disk-notes.js';
 import type { GuestMark } from '../../ports/guest.js';
+import { nodeFile } from '../../state/node-files.js';
 import { loadNative } from '../addon/native.js';
 import { CoreDump, openCore } from './core-dump.js';
 import { type GuestChannel, listenToGuest } from './guest-channel.js';
@@ -46,7 +47,7 @@ export interface MachineListener {
 }
 
 export function qemuLogOf({ directory }: Pick<QemuOptions, 'directory'>): string {
-  return join(directory, 'qemu.log');
+  return nodeFile(directory, 'qemuLog');
 }
 
 export class Machine {
@@ -260,7 +261,7 @@ interface MachineParts {
 
 function openLogs(options: QemuOptions, own: (fd: number) => number): MachineParts['logs'] {
   const open = (path: string): number => own(openSync(path, 'a', 0o600));
-  return { qemu: open(qemuLogOf(options)), console: open(join(options.directory, 'console.log')) };
+  return { qemu: open(qemuLogOf(options)), console: open(nodeFile(options.directory, 'consoleLog')) };
 }
 
 /** It is closed, and never shut down: QEMU holds the same socket for the next daemon. */

@@ -1,25 +1,14 @@
 /** What a repository records beside its points, as `falcon points status` reports and changes it. */
 import { z } from 'zod';
 
-import { fitsDays, type Schedule } from '../../guest/schedule.js';
+import { type Schedule } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
+import { cadenceSchema, retentionSchema } from '../../state/member-schemas.js';
 import type { QemuVmConfig } from '../config/vm-config.js';
 
 const name = z.string().min(1).max(bounds.logLineMaxChars);
-const count = z.int().min(0).max(bounds.retentionMax);
 
-export const retentionSchema = z.object({ keepDaily: count, keepWeekly: count });
 type Retention = z.infer<typeof retentionSchema>;
-
-/** The owner's schedule, for its successor. `target`: as the owner's hosts reach the repository. */
-export const cadenceSchema = z
-  .object({
-    target: name,
-    everyMs: z.int().min(bounds.scheduleEveryMinMs).max(bounds.scheduleEveryMaxMs),
-    timeOfDayMs: z.int().min(0).optional(),
-    rateMiBPerSecond: z.int().min(1).optional(),
-  })
-  .refine(({ everyMs, timeOfDayMs }) => timeOfDayMs === undefined || fitsDays(everyMs));
 
 export const followerSchema = z.object({
   /** The name of the newest point on its servers; null: they have none. */

@@ -13,11 +13,12 @@ import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync }
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
+import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { parseJson } from '../../lib/json.js';
 import { requirePrivate } from '../../lib/private.js';
+import { nodeFile } from '../../state/node-files.js';
 import { type ClusterConfig, type NodeConfig, parseConfig } from '../config/config.js';
 import { invalid, isRecord } from '../schema.js';
 import { readSecret } from './secret.js';
@@ -66,28 +67,28 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
   const directory = join(clusterDirectory, node);
   return {
     directory,
-    wal: join(directory, 'wal'),
-    log: join(directory, 'falcond.log'),
-    pidFile: join(directory, 'falcond.pid'),
-    lock: join(directory, 'lock'),
-    adminSocket: join(directory, 'admin.sock'),
-    vmSocket: join(directory, 'vm.sock'),
-    qmpSocket: join(directory, 'qmp.sock'),
-    orphanSocket: join(directory, 'qemu.sock'),
-    vncSocket: join(directory, 'vnc.sock'),
-    consoleSocket: join(directory, 'tty.sock'),
-    handover: join(directory, 'handover.json'),
-    incomingSocket: join(directory, 'in.sock'),
-    disks: join(directory, 'disks'),
-    uefi: join(directory, uefiVariablesName),
-    events: join(directory, 'events.jsonl'),
-    lan: join(directory, 'lan.json'),
+    wal: nodeFile(directory, 'wal'),
+    log: nodeFile(directory, 'log'),
+    pidFile: nodeFile(directory, 'pidFile'),
+    lock: nodeFile(directory, 'lock'),
+    adminSocket: nodeFile(directory, 'adminSocket'),
+    vmSocket: nodeFile(directory, 'vmSocket'),
+    qmpSocket: nodeFile(directory, 'qmpSocket'),
+    orphanSocket: nodeFile(directory, 'orphanSocket'),
+    vncSocket: nodeFile(directory, 'vncSocket'),
+    consoleSocket: nodeFile(directory, 'consoleSocket'),
+    handover: nodeFile(directory, 'handover'),
+    incomingSocket: nodeFile(directory, 'incomingSocket'),
+    disks: nodeFile(directory, 'disks'),
+    uefi: nodeFile(directory, 'uefi'),
+    events: nodeFile(directory, 'events'),
+    lan: nodeFile(directory, 'lan'),
   };
 }
 
 /** It exists while the manager of a fleet decides where this VM starts (src/hosts/permit.ts). */
 export function permitPath(nodeDirectory: string): string {
-  return join(nodeDirectory, 'permitted-boot');
+  return nodeFile(nodeDirectory, 'permit');
 }
 
 /** The disks of the VM as a node has them; none if it runs no guest. */

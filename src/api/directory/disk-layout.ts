@@ -1,10 +1,10 @@
 /** Gives a stopped member another set of disks, or larger ones, in its configuration and its cluster record. */
 import { type ClusterRecord, type DiskLayout, emptyRecord, mergeRecords } from '../../guest/record.js';
 import type { DiskPlace } from '../../lib/disks.js';
-import { replaceFile } from '../../lib/forced-file.js';
+import { writeState } from '../../state/node-files.js';
 import type { ClusterConfig } from '../config/config.js';
 import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig, type ClusterPlace } from './cluster.js';
-import { recordFile, storedRecord } from './stored-record.js';
+import { storedRecord } from './stored-record.js';
 import { qemuVmOf, withShape } from './vm-shape.js';
 
 /** A disk that is larger already stays so. */
@@ -47,5 +47,5 @@ export function storeLayout(directory: string, node: string, layout: DiskLayout)
   const own = nodePaths(directory, node).directory;
   const known = storedRecord(own);
   const record = mergeRecords(known, { ...emptyRecord, ...layout });
-  if (record !== known) replaceFile(recordFile(own), `${JSON.stringify(record)}\n`);
+  if (record !== known) writeState(own, 'record', record);
 }

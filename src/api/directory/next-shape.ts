@@ -1,12 +1,10 @@
 /** A node's part in the VM's next shape: the devices that it gains, and the order that it has stored. */
-import { join } from 'node:path';
 
-import { isRecordEntry } from '../../guest/record.js';
 import type { ShapeOrder } from '../../guest/shape.js';
-import { readRecord } from '../../lib/forced-file.js';
 import type { NewDevices } from '../../lib/hardware.js';
 import type { ClusterConfig } from '../config/config.js';
 import { diskPlaces, nodeNamed, nodePaths, type ClusterPlace } from './cluster.js';
+import { storedRecord } from './stored-record.js';
 import { qemuVmOf } from './vm-shape.js';
 
 /** What `next` has on that node's host, and `place.config` has not. Errors: CHANGE_REFUSED if there is no VM. */
@@ -27,6 +25,5 @@ export function newDevicesOf(place: ClusterPlace, name: string, next: ClusterCon
 
 /** For a node whose daemon does not run. Errors: CONFIG_UNREADABLE. */
 export function storedOrder({ directory }: ClusterPlace, node: string): ShapeOrder | null {
-  const path = join(nodePaths(directory, node).directory, 'cluster-record.json');
-  return readRecord(path, isRecordEntry)?.shape ?? null;
+  return storedRecord(nodePaths(directory, node).directory).shape ?? null;
 }

@@ -1,8 +1,8 @@
 /** What `falcon backup` asks of the replica that it reads. */
 import { writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
 
 import type { AdminHandlers } from '../../api/admin/server.js';
+import { nodeFile } from '../../state/node-files.js';
 import type { Parts } from '../parts.js';
 
 type Handlers = Required<Pick<AdminHandlers, 'disk-mark' | 'disk-history' | 'fs-freeze' | 'fs-thaw'>>;
@@ -12,7 +12,7 @@ export function archiveHandlers({ engine, stored, vm: { qemu } }: Parts): Handle
     'disk-mark': async () => ({ lineage: await engine.vm.admin.marks.mark(engine.role === 'primary') }),
     // It may be longer than a reply can be.
     'disk-history': async ({ since }) => {
-      const path = join(stored.paths.directory, 'backup-history.json');
+      const path = nodeFile(stored.paths.directory, 'backupHistory');
       await writeFile(path, JSON.stringify(await engine.vm.admin.marks.history(since)), { mode: 0o600 });
       return { path };
     },

@@ -10,7 +10,6 @@ import type { AdminParams } from '../../api/admin/admin-requests.js';
 import { AllowedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
 import { askRepository } from '../../api/archive/ask-repository.js';
 import { type RepositoryState, retentionIn } from '../../api/archive/repository-state.js';
-import { acceptedTargetsFile } from '../../api/directory/stored-record.js';
 import { parseTarget } from '../../api/archive/target.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
@@ -30,9 +29,9 @@ import { isUnsettled, type Tenure } from '../../guest/tenure.js';
 import { isRunning } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
 import { inEngine, SideJob, type Warn } from '../../lib/side-job.js';
+import { readState, writeStateAsync } from '../../state/node-files.js';
 import { type ArchiveJob, type JobOutcome, refusedJob, startArchiveJob } from './job.js';
 import { OwnerWatch, type OwnerWatchPorts } from './owner-watch.js';
 import { demandDone } from '../state/cluster-record.js';
@@ -54,7 +53,6 @@ export class ArchiveScheduler {
   readonly owner: OwnerWatch;
   private readonly writes = new Serial();
   private readonly ports: SchedulerPorts;
-  private readonly checkedFile: string;
   /** Of the backup processes, which admin requests start too. */
   private readonly processes: SideJob;
   private checks = 0;
@@ -78,7 +76,6 @@ export class ArchiveScheduler {
   constructor(ports: SchedulerPorts) {
     this.ports = ports;
     this.processes = new SideJob('backup', ports.warn);
-    this.checkedFile = acceptedTargetsFile(ports.nodeDirectory);
     this.owner = new OwnerWatch({
       ...ports,
       whyRefused: (target) => this.whyRefused(target),
@@ -240,8 +237,8 @@ export class ArchiveScheduler {
     this.publish();
   }
 
-  private checkedTargets(): readonly unknown[] {
-    return readRecord(this.checkedFile, Array.isArray) ?? [];
+  private checkedTargets(): readonly string[] {
+    return readState(this.ports.nodeDirectory, 'backupTargets') ?? [];
   }
 
   private whyRefused(target: string): string | null {
@@ -281,7 +278,9 @@ export class ArchiveScheduler {
     // That of the schedule stays accepted, since this one may never be set.
     const used: unknown[] = [this.schedule?.target, this.tenure?.target];
     const kept = this.checkedTargets().filter((one) => used.includes(one) && one !== target);
-    await this.writes.run(() => replaceFileAsync(this.checkedFile, JSON.stringify([...kept, target])));
+    await this.writes.run(() =>
+      writeStateAsync(this.ports.nodeDirectory, 'backupTargets', [...kept, target]),
+    );
     this.refusal = null;
     return { repository: detail };
   }

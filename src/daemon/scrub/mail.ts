@@ -4,7 +4,7 @@ import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { mailTags } from '../../wire/engine-mail.js';
-import { stateSchema } from './state.js';
+import { stateSchema } from '../../state/scrub-state.js';
 
 const count = z.int().nonnegative();
 const bytes = z.instanceof(Uint8Array);

@@ -7,7 +7,7 @@ import { inEngine } from '../../lib/side-job.js';
 import { endArchiveChains, noteComparison } from '../archive/chains.js';
 import type { Finding } from './comparison.js';
 import { Interrupted, locate, type ScrubPorts, whileChecked } from './ports.js';
-import { type Pass, type Places, withDifference, withPlaces } from './state.js';
+import { type Pass, type Places, withDifference, withPlaces } from '../../state/scrub-state.js';
 import { damagedAmong } from './verdict.js';
 
 interface Damage extends Finding {

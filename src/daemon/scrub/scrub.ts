@@ -16,7 +16,14 @@ import { decodeScrubMail } from './mail.js';
 import { Interrupted, type ScrubPorts } from './ports.js';
 import { storeRecords } from './records.js';
 import { recorded, Repairs } from './repair.js';
-import { differenceOf, dueForMs, nextPass, noPlaces, type Pass, type ScrubState } from './state.js';
+import {
+  differenceOf,
+  dueForMs,
+  nextPass,
+  noPlaces,
+  type Pass,
+  type ScrubState,
+} from '../../state/scrub-state.js';
 import { StateStore } from './state-store.js';
 
 /** What this primary keeps in memory of a pass. */

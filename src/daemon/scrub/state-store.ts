@@ -2,7 +2,7 @@
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { ScrubPorts } from './ports.js';
-import { noPlaces, type ScrubState, stateSchema } from './state.js';
+import { noPlaces, type ScrubState, stateSchema } from '../../state/scrub-state.js';
 
 type StorePorts = Pick<ScrubPorts, 'files' | 'date' | 'sleep' | 'warn'>;
 

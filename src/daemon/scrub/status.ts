@@ -3,7 +3,7 @@ import type { ScrubPassStatus, ScrubStatus } from '../../api/admin/scrub-status.
 import type { NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { extentsOf, type Scrub } from './scrub.js';
-import { differenceOf, dueForMs, noPlaces, type Pass } from './state.js';
+import { differenceOf, dueForMs, noPlaces, type Pass } from '../../state/scrub-state.js';
 
 /** null: the VM has one server. */
 export function scrubStatus(scrub: Scrub): ScrubStatus | null {

@@ -9,24 +9,25 @@ import { addedPaths, requireAllowedChange } from '../../api/host/allowed-paths.j
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { withShape } from '../../api/directory/vm-shape.js';
 import type { Shape } from '../../guest/shape.js';
-import { readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
+import { nodeFile, readState, writeState, writeStateAsync } from '../../state/node-files.js';
 
 export class CheckedPaths {
   private readonly place: ClusterPlace;
-  private readonly file: string;
+  private readonly directory: string;
   private readonly writes = new Serial();
 
   /** `pending`: the stored change. On the first start it was checked by a release that kept no list. */
   constructor(place: ClusterPlace, node: string, pending: Shape | null) {
     this.place = place;
-    this.file = join(place.directory, node, 'checked-paths.json');
-    if (!existsSync(this.file)) replaceFile(this.file, textOf(pending === null ? [] : this.pathsOf(pending)));
+    this.directory = join(place.directory, node);
+    if (!existsSync(nodeFile(this.directory, 'checkedPaths')))
+      writeState(this.directory, 'checkedPaths', pending === null ? [] : this.pathsOf(pending));
   }
 
   add(shape: Shape): Promise<void> {
     return this.writes.run(() =>
-      replaceFileAsync(this.file, textOf([...this.read(), ...this.pathsOf(shape)])),
+      writeStateAsync(this.directory, 'checkedPaths', [...new Set([...this.read(), ...this.pathsOf(shape)])]),
     );
   }
 
@@ -40,11 +41,7 @@ export class CheckedPaths {
     return addedPaths(this.place, withShape(this.place, shape)).map(({ path }) => path);
   }
 
-  private read(): string[] {
-    return readRecord(this.file, (value): value is string[] => Array.isArray(value)) ?? [];
+  private read(): readonly string[] {
+    return readState(this.directory, 'checkedPaths') ?? [];
   }
-}
-
-function textOf(paths: readonly string[]): string {
-  return `${JSON.stringify([...new Set(paths)])}\n`;
 }

@@ -4,11 +4,11 @@ import { replacedConfig } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
 import { nodesById } from '../../api/config/membership.js';
 import { withDiskSizes } from '../../api/directory/disk-layout.js';
-import { recordFile, storedRecord } from '../../api/directory/stored-record.js';
+import { storedRecord } from '../../api/directory/stored-record.js';
 import type { ClusterRecord } from '../../guest/record.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { replaceFileAsync } from '../../lib/forced-file.js';
 import type { ChangeOutcome } from '../../engine/members/shared-record.js';
+import { writeStateAsync } from '../../state/node-files.js';
 import type { RunningConfig } from './running-config.js';
 
 export interface RecordFilePorts {
@@ -37,7 +37,7 @@ export class RecordFile {
       const name = nodesById(running.current)[index]?.name;
       if (name !== undefined) await ports.replaced({ index, name, incarnation, address, port });
     }
-    await replaceFileAsync(recordFile(this.directory), `${JSON.stringify(record)}\n`);
+    await writeStateAsync(this.directory, 'record', record);
     try {
       if (withRecord(running.current, record) !== running.current)
         await running.change((config) => withRecord(config, record));

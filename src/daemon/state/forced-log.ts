@@ -4,7 +4,7 @@
  * write until a clean stop has fsynced the log. It describes how the log was written, regardless of the
  * configuration at the next start.
  */
-import { existsSync, fsyncSync, readdirSync, readFileSync } from 'node:fs';
+import { fsyncSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
@@ -71,11 +71,6 @@ export class ForcedLog {
       this.said = word;
     });
   }
-}
-
-/** What versions before this word left at a clean stop with `durability: memory`. */
-export function hadCleanStop(nodeDirectory: string): boolean {
-  return existsSync(join(nodeDirectory, 'clean-stop'));
 }
 
 function force(path: string): void {

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
 import { openFile } from '../../lib/open-file.js';
+import { nodeFile } from '../../state/node-files.js';
 
 const markBytes = 16;
 
@@ -20,7 +21,7 @@ export interface LogIdentity {
 
 /** `voted`: the node has lived before. */
 export function logIdentity(nodeDirectory: string, walDirectory: string, voted: boolean): LogIdentity {
-  const ofNode = join(nodeDirectory, 'log-mark');
+  const ofNode = nodeFile(nodeDirectory, 'logMark');
   const ofLog = join(walDirectory, 'mark');
   const expected = readMark(ofNode);
   const found = readMark(ofLog);

@@ -3,7 +3,6 @@
  * with, how long its acknowledged heartbeats may bind it, and the safety settings from the log. It is one
  * small file in the node's directory, replaced and fsynced before anything relies on it.
  */
-import { join } from 'node:path';
 
 import type { Place } from '../../adapters/control/hello.js';
 import { longestWaits } from '../../consensus/adaptive-lease.js';
@@ -16,44 +15,24 @@ import {
 } from '../../consensus/safety.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
-import { compareVersions, firstVersion, isMembership, type Membership } from '../../wire/membership.js';
-
-const fileName = 'remembered.json';
-
-interface Remembered {
-  /** Names of all members, in their order. Votes are counted by it. */
-  readonly nodes: readonly string[];
-  /** Absent: it has never changed. */
-  readonly membership?: Membership;
-  /** The VM was recovered without this node. */
-  readonly retired?: true;
-  /** By member name: its newest host, known from a connection or from another member. */
-  readonly places: Readonly<Record<string, Place>>;
-  /** By name: where a member answered last. */
-  readonly met?: Readonly<Record<string, Place>>;
-  /** A lease with its drift margin: the longest that a heartbeat acknowledged before may bind. */
-  readonly boundMs: number;
-  /** Safety settings as the log had changed them, by consensus/safety.ts; absent: it has not. */
-  readonly safety?: readonly number[];
-  /** Where earlier releases have them. If both are there, such a release has run since. */
-  readonly timing?: readonly number[];
-}
+import type { Remembered } from '../../state/member-schemas.js';
+import { readState, writeState, writeStateAsync } from '../../state/node-files.js';
+import { compareVersions, firstVersion, type Membership } from '../../wire/membership.js';
 
 export class Memory {
-  private readonly path: string;
+  private readonly directory: string;
   private readonly writes = new Serial();
   private state: Remembered;
 
-  private constructor(path: string, state: Remembered) {
-    this.path = path;
+  private constructor(directory: string, state: Remembered) {
+    this.directory = directory;
     this.state = state;
   }
 
   /** null: it has never changed here. Errors: CONFIG_UNREADABLE. */
   static membership(directory: string): Membership | null {
-    return readRecord(join(directory, fileName), isRemembered)?.membership ?? null;
+    return readState(directory, 'remembered')?.membership ?? null;
   }
 
   /**
@@ -61,21 +40,20 @@ export class Memory {
    * CONFIG_UNREADABLE if the file is damaged.
    */
   static open(directory: string, nodes: readonly string[], membership?: Membership): Memory {
-    const path = join(directory, fileName);
-    const known = readRecord(path, isRemembered);
+    const known = readState(directory, 'remembered');
     const stored = known?.membership ?? firstVersion;
     if (known !== null && (known.retired === true || (membership?.recoveries ?? 0) > stored.recoveries))
       throw new FalconError('MEMBER_REMOVED', 'the VM was recovered without it');
     if (membership !== undefined && compareVersions(membership, stored) > 0) {
       const state = withMembers(known ?? { nodes, places: {}, boundMs: 0 }, membership);
-      replaceFile(path, `${JSON.stringify(state)}\n`);
-      return new Memory(path, state);
+      writeState(directory, 'remembered', state);
+      return new Memory(directory, state);
     }
     if (known !== null && known.nodes.join(' ') !== nodes.join(' ')) {
       const text = `this node has run in a cluster of ${known.nodes.join(' ')}; now there are ${nodes.join(' ')}`;
       throw new FalconError('CONFIG_INVALID', text, { path: 'nodes' });
     }
-    return new Memory(path, known ?? { nodes, places: {}, boundMs: 0 });
+    return new Memory(directory, known ?? { nodes, places: {}, boundMs: 0 });
   }
 
   get boundMs(): number {
@@ -84,19 +62,15 @@ export class Memory {
 
   /** null: the log has not changed them. `durability`: as the configuration has it. */
   safety(durability: Durability): SafetyState | null {
-    return decodeSafetyState(this.state.timing ?? this.state.safety, durability);
+    return decodeSafetyState(this.state.safety, durability);
   }
 
   /** Resolves when it is on disk. */
   keepSafety(safety: SafetyState): Promise<void> {
     const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
-    return this.write(({ nodes, places, met, membership, boundMs, retired }) => ({
-      nodes,
-      places,
-      ...(met && { met }),
-      ...(membership && { membership }),
-      ...(retired && { retired }),
-      boundMs: Math.max(boundMs, leaseMs + driftMarginMs),
+    return this.write((state) => ({
+      ...state,
+      boundMs: Math.max(state.boundMs, leaseMs + driftMarginMs),
       safety: encodeSafetyState(safety),
     }));
   }
@@ -157,7 +131,7 @@ export class Memory {
   private write(change: (state: Remembered) => Remembered): Promise<void> {
     return this.writes.run(async () => {
       const state = change(this.state);
-      if (state !== this.state) await replaceFileAsync(this.path, `${JSON.stringify(state)}\n`);
+      if (state !== this.state) await writeStateAsync(this.directory, 'remembered', state);
       this.state = state;
     });
   }
@@ -165,32 +139,4 @@ export class Memory {
 
 function withMembers(state: Remembered, membership: Membership): Remembered {
   return { ...state, nodes: membership.members.map(({ name }) => name), membership };
-}
-
-function isRemembered(value: unknown): value is Remembered {
-  if (typeof value !== 'object' || value === null) return false;
-  const {
-    nodes,
-    membership,
-    places,
-    met = {},
-    boundMs,
-    safety,
-    timing,
-  } = value as Partial<Record<keyof Remembered, unknown>>;
-  const isNumber = (one: unknown): boolean => typeof one === 'number' && one >= 0;
-  const arePlaces = (one: unknown): boolean =>
-    typeof one === 'object' &&
-    one !== null &&
-    Object.values(one as Record<string, Partial<Place> | null>).every(
-      (place) => isNumber(place?.incarnation) && isNumber(place?.port) && typeof place?.address === 'string',
-    );
-  return (
-    Array.isArray(nodes) &&
-    nodes.every((name) => typeof name === 'string') &&
-    [places, met].every(arePlaces) &&
-    isNumber(boundMs) &&
-    (membership === undefined || isMembership(membership)) &&
-    [safety, timing].every((one) => one === undefined || decodeSafetyState(one, 'disk') !== null)
-  );
 }

@@ -28,6 +28,7 @@ import {
 import { messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
+import { nodeFile } from '../../state/node-files.js';
 import { CheckedPaths } from './checked-paths.js';
 import type { RunningConfig } from './running-config.js';
 
@@ -63,7 +64,7 @@ export class ShapeFollower implements ReplicaRestarts {
     this.known = known;
     this.own = place.config.vm.kind === 'qemu' ? shapeOf(place.config) : undefined;
     this.paths = new CheckedPaths(place, node, known?.next ?? null);
-    this.marker = join(place.directory, node, 'reshaped');
+    this.marker = nodeFile(join(place.directory, node), 'reshaped');
     this.reshaped = existsSync(this.marker) && statSync(this.marker).size > 0;
     // Durably, before the log grows: it must not speak for entries of the new shape.
     if (this.reshaped) replaceFile(this.marker, '');

@@ -19,8 +19,9 @@ import { safetyAtStart, safetyOf, type SafetyState } from '../../consensus/safet
 import type { HardState, NodeId } from '../../consensus/types.js';
 import { mediaAtStart } from '../../guest/media.js';
 import type { ClusterRecord } from '../../guest/record.js';
+import { migrateNode } from '../../state/migrations.js';
 import { RecordFile, withRecord } from './cluster-record.js';
-import { ForcedLog, hadCleanStop } from './forced-log.js';
+import { ForcedLog } from './forced-log.js';
 import { logIdentity } from './log-identity.js';
 import { withCurrentMembers } from './members.js';
 import type { Inherited } from '../setup/guest.js';
@@ -52,6 +53,7 @@ export interface RecoveredLog {
 
 export function readStorage(given: Cluster, node: NodeConfig): Stored {
   const paths = nodePaths(given.directory, node.name);
+  migrateNode(paths.directory);
   mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
   const config = withMembership(given.config, Memory.membership(paths.directory));
   const membership = membershipOf(config);
@@ -90,10 +92,7 @@ export function recoverLog(stored: Stored, self: NodeId, inherited: Inherited, l
   const identity = logIdentity(paths.directory, paths.wal, store.state.view > 0);
   if (!identity.same)
     logger.error('LOG_DAMAGED: the log is not the one this node wrote; rejoins by fetching from peers');
-  const forced = new ForcedLog(
-    paths.wal,
-    () => config.durability === 'disk' || store.state.view === 0 || hadCleanStop(paths.directory),
-  );
+  const forced = new ForcedLog(paths.wal, () => config.durability === 'disk' || store.state.view === 0);
   const lostEntries = !identity.same || recovered.damaged || !forced.whole;
   if (recovered.damaged)
     logger.error({ detail: recovered.damageDetail }, 'LOG_DAMAGED: rejoins by fetching from peers');

@@ -19,10 +19,10 @@ import {
   type ClusterRecord,
   covers,
   emptyRecord,
-  isRecordEntry,
   mergeRecords,
   type RecordEntry,
 } from '../../guest/record.js';
+import { isRecordEntry } from '../../state/record-schema.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import {
   compareVersions,

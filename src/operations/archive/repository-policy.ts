@@ -6,8 +6,9 @@ import { isDeepStrictEqual } from 'node:util';
 
 import { z } from 'zod';
 
-import { cadenceSchema, followerSchema, retentionSchema } from '../../api/archive/repository-state.js';
+import { followerSchema } from '../../api/archive/repository-state.js';
 import { bounds } from '../../lib/bounds.js';
+import { cadenceSchema, retentionSchema } from '../../state/member-schemas.js';
 import { changingState, replaceState } from './repository-directory.js';
 
 const policyFile = '.falcon-policy.json';

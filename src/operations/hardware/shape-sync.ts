@@ -13,6 +13,7 @@ import { shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import { hasMachines, type OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError } from '../../lib/errors.js';
+import { nodeFile } from '../../state/node-files.js';
 
 /** The replicas apply a change to their own files only. Returns whether the directory had a shape that they have replaced. */
 export async function followShape(place: OpenCluster, { node, shape }: ReplicaStatus): Promise<boolean> {
@@ -82,7 +83,7 @@ function disksAtLastRun(directory: string, { nodes }: ClusterConfig): number | n
   if (nodes.some(({ name }) => findDaemon(directory, name) !== null)) return null;
   const counts = nodes
     .map(({ name }) => nodePaths(directory, name).directory)
-    .filter((own) => existsSync(join(own, 'remembered.json')))
+    .filter((own) => existsSync(nodeFile(own, 'remembered')))
     .map((own) => notedDiskNames(own).length);
   return counts.length === 0 ? null : Math.max(...counts);
 }

@@ -1,6 +1,5 @@
 /** Moves a running domain's disks and guest into the replica that waits for them, and takes that back. */
 import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 
 import { type MigrationChannel, openMigrationChannel } from '../../adapters/libvirt/domain-sockets.js';
 import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
@@ -25,6 +24,7 @@ import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
+import { nodeFile } from '../../state/node-files.js';
 import { awaitReplicaPorts } from './bridge-ports.js';
 import { replicaPlace } from './handover.js';
 import { type Redirection, unplug } from './usb-redirections.js';
@@ -109,7 +109,7 @@ async function awaitQemu(cluster: OpenCluster, paths: NodePaths, report: Report)
 /** The source only learns that its connection has ended, and the cluster's logs are about to be removed. */
 function withQemusReason(error: unknown, { directory }: NodePaths): unknown {
   const { code, detail } = asFalconError(error);
-  const log = join(directory, 'qemu.log');
+  const log = nodeFile(directory, 'qemuLog');
   const stderr =
     code === 'MIGRATION_FAILED' && existsSync(log) ? readFileSync(log, 'utf8').trim().slice(-1000) : '';
   return stderr === ''

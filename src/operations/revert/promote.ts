@@ -6,7 +6,6 @@ import {
   type RepositoryState,
 } from '../../api/archive/repository-state.js';
 import { parseTarget } from '../../api/archive/target.js';
-import type { StandbyRecord } from '../../api/directory/standby.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { nextOrder } from '../../guest/schedule.js';
 import type { Tenure } from '../../guest/tenure.js';
@@ -17,6 +16,7 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { falconCommand } from '../../lib/shell.js';
 import { monotonicMs } from '../../lib/time.js';
 import { formatDuration } from '../../lib/units.js';
+import type { StandbyRecord } from '../../state/member-schemas.js';
 import { listPoints } from '../archive/point-commands.js';
 import { refuseRunningOriginal, refuseTwin } from '../lifecycle/twins.js';
 import { scheduleText } from '../observe/schedule-text.js';

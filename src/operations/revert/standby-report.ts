@@ -1,9 +1,9 @@
 /** A standby records in its repository how far it has followed, and the first site reads that there. */
 import { type AskOptions, askRepository } from '../../api/archive/ask-repository.js';
-import type { StandbyRecord } from '../../api/directory/standby.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
+import type { StandbyRecord } from '../../state/member-schemas.js';
 import type { Output } from '../output.js';
 
 /** Of the hosts that can be reached; null: that host is no standby. */

@@ -1,7 +1,6 @@
 /** A second site: a stopped cluster whose disks are updated to each new point of a repository. */
 import { askRepository } from '../../api/archive/ask-repository.js';
 import { type ArchiveTarget, formatTarget, parseTarget } from '../../api/archive/target.js';
-import type { StandbyRecord } from '../../api/directory/standby.js';
 import { openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { withLock } from '../../hosts/vm-lock.js';
 import { bounds } from '../../lib/bounds.js';
@@ -11,6 +10,7 @@ import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import { monotonicMs } from '../../lib/time.js';
 import { formatBytes } from '../../lib/units.js';
+import type { StandbyRecord } from '../../state/member-schemas.js';
 import { listPoints } from '../archive/point-commands.js';
 import { openPoint } from '../archive/point-link.js';
 import type { PointReader } from '../archive/point-reader.js';

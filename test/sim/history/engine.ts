@@ -6,7 +6,7 @@ import { settleDisks } from '../../../src/adapters/disks/disk-update.js';
 import { loadConfig, writeConfig } from '../../../src/api/directory/cluster.js';
 import { storeLayout, withLayout } from '../../../src/api/directory/disk-layout.js';
 import { refuseStandbyStart } from '../../../src/api/directory/standby.js';
-import { recordFile, storedRecord } from '../../../src/api/directory/stored-record.js';
+import { storedRecord } from '../../../src/api/directory/stored-record.js';
 import { qemuVmOf, shapeOf, type ShapeSpec, withShape } from '../../../src/api/directory/vm-shape.js';
 import {
   type DiskHistory,
@@ -20,6 +20,7 @@ import { orderOf, pendingShape, type Shape } from '../../../src/guest/shape.js';
 import { assert } from '../../../src/lib/assert.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { newBranchId } from '../../../src/operations/revert/point-update.js';
+import { nodeFile } from '../../../src/state/node-files.js';
 import type { Disks } from './model.js';
 import type { Host, Site } from './site.js';
 
@@ -49,7 +50,7 @@ export class Engine {
     const record = (this.record = mergeRecords(this.record, { ...emptyRecord, ...part }));
     for (const { directory, nodeDirectory, name } of this.members) {
       storeLayout(directory, name, record);
-      writeFileSync(recordFile(nodeDirectory), JSON.stringify(record));
+      writeFileSync(nodeFile(nodeDirectory, 'record'), JSON.stringify(record));
     }
     const { directory } = this.site;
     writeConfig(directory, withLayout({ directory, config: loadConfig(directory) }, record));

@@ -1,10 +1,10 @@
 /** How far the scrub has come, and what it has found. The primary sends this to the servers, and each stores it. */
 import { z } from 'zod';
 
-import type { NodeId } from '../../consensus/types.js';
-import { bounds } from '../../lib/bounds.js';
+import type { NodeId } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
+import { count } from './fields.js';
 
-const count = z.int().nonnegative();
 const counts = z.array(count).readonly();
 
 /** Pages of 4096 bytes, and the first few of them. */

@@ -1,0 +1,35 @@
+/** Brings a node's directory of an earlier release up to date. Each step can be interrupted, and repeated. */
+import { existsSync, fsyncSync, readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { replaceFile } from '../lib/forced-file.js';
+import { openFile } from '../lib/open-file.js';
+import { nodeFile, readState, writeState } from './node-files.js';
+
+/** The caller holds the node's lock. Errors: CONFIG_UNREADABLE, those of the file system. */
+export function migrateNode(directory: string): void {
+  renameTiming(directory);
+  replaceCleanStop(directory);
+}
+
+/** If both are there, a release that knows only `timing` has run last. */
+function renameTiming(directory: string): void {
+  const known = readState(directory, 'remembered');
+  if (known?.timing === undefined) return;
+  const { timing, ...rest } = known;
+  writeState(directory, 'remembered', { ...rest, safety: timing });
+}
+
+/** With `durability: memory`, `clean-stop` said that the log is complete. A marker in the log's directory overrides it. */
+function replaceCleanStop(directory: string): void {
+  const [cleanStop, wal] = [join(directory, 'clean-stop'), nodeFile(directory, 'wal')];
+  if (!existsSync(cleanStop)) return;
+  if (existsSync(wal) && !existsSync(join(wal, 'forced'))) {
+    for (const name of readdirSync(wal)) {
+      using file = openFile(join(wal, name), 'r');
+      fsyncSync(file.fd);
+    }
+    replaceFile(join(wal, 'forced'), 'forced\n');
+  }
+  rmSync(cleanStop);
+}
