@@ -4,6 +4,7 @@ import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import type { MemberStanding, MemberVerdict, Verdict } from '../../src/guest/verdict.js';
 import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
+import { formats } from '../../src/lib/formats.js';
 
 const names = ['h1', 'h2', 'h3'];
 
@@ -41,6 +42,7 @@ export function rowsOf(situation: Situation): ReplicaStatus[] {
   return names.map((node, index) => {
     const old = {
       node,
+      formats,
       index,
       primary,
       view: 1,

@@ -15,6 +15,7 @@ import { emptyRecord } from '../../src/guest/record.js';
 import { hotPlugOrder, judgeOffer, orderOf } from '../../src/guest/shape.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { formats } from '../../src/lib/formats.js';
 import { untilApplied } from '../../src/operations/hardware/running-machine.js';
 import { addDisk, addNic, setResources, type ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
 import { isRecordEntry } from '../../src/state/record-schema.js';
@@ -118,7 +119,7 @@ void t.test('an image that arrives cut short leaves nothing', async (t) => {
 
 void t.test('a command names the member that cannot apply a change', async (t) => {
   t.intercept(bounds, 'transferFailingMs', { value: -1 });
-  const status = { node: 'h1', role: 'backup', machine: { failure: 'its image is damaged' } };
+  const status = { node: 'h1', role: 'backup', formats, machine: { failure: 'its image is damaged' } };
   const host = (): object => ({ ask: () => Promise.resolve(status) });
   const cluster = { directory: '/c', config: configOf(), host } as unknown as OpenCluster;
   await t.rejects(

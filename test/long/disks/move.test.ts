@@ -54,7 +54,9 @@ const refusals: Step = async (t, { cluster }) => {
   const small = join(ssd, 'small');
   mkdirSync(small);
   // The image then needs more than the room that every volume must keep free.
-  execFileSync('fallocate', ['--keep-size', '--length', '16M', imageOf(cluster, 'h1')]);
+  const image = imageOf(cluster, 'h1');
+  const unusedEnd = [`skip=${diskMiB - 16}`, `seek=${diskMiB - 16}`, 'bs=1M', 'conv=notrunc', 'status=none'];
+  execFileSync('dd', [`if=${image}`, `of=${image}`, ...unusedEnd]);
   for (const [size, why] of [
     ['4k', /CHANGE_REFUSED: .*small is full/],
     ['10m', /CHANGE_REFUSED: .* has 10.0 MiB free, and the disks need/],
