@@ -270,7 +270,7 @@ export class DiskSession {
     const withdrawAt = monotonicMs() + graceMs;
     const isOn = async (): Promise<boolean> => {
       const status = await host.ask('status');
-      if (status.power === undefined || status.power.desired === 'running') return true;
+      if (status.power.desired === 'running') return true;
       if (
         status.role === 'primary' &&
         (verdictOf(status).outage === 'stopped' || monotonicMs() >= withdrawAt)

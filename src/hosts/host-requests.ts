@@ -50,20 +50,19 @@ export interface HostSurvey extends Build {
   readonly memoryMiB: number;
   /** Guests live there. */
   readonly sharedMemoryMiB: number;
-  /** These four are absent in earlier releases. */
-  readonly networks?: readonly Bridge[];
-  readonly swtpm?: boolean;
-  readonly cpus?: number;
+  readonly networks: readonly Bridge[];
+  readonly swtpm: boolean;
+  readonly cpus: number;
   /** Free, where clusters are kept, with what those there have taken already. */
-  readonly diskMiB?: number;
+  readonly diskMiB: number;
   /** The address at which the session came in; null: unknown. */
   readonly address: string | null;
   /** Of the replicas that live there. */
   readonly ports: readonly number[];
   /** Names of the clusters that it has a part of. */
   readonly clusters: readonly string[];
-  /** By which commands there find their VMs. Absent in earlier releases. */
-  readonly vmNames?: readonly string[];
+  /** By which commands there find their VMs. */
+  readonly vmNames: readonly string[];
   /** Release 0.4.0 omits it. */
   readonly hostId?: HostId;
 }

@@ -24,6 +24,6 @@ export function stateOf(node: string, own: ReplicaStatus | null, primary: Replic
 
 function ownState(own: ReplicaStatus | null): MemberState {
   if (own === null) return 'away';
-  if (own.power?.desired === 'stopped') return 'stopped';
+  if (own.power.desired === 'stopped') return 'stopped';
   return own.role === 'witness' || hasRunningGuest(own) ? 'whole' : 'filling';
 }

@@ -161,7 +161,7 @@ async function main(): Promise<void> {
   const index = config.nodes.findIndex((node) => node.name === name);
   const primary = index === 0 && behaviour.passive !== true;
   const started = performance.now();
-  let power: NonNullable<ReplicaStatus['power']> =
+  let power: ReplicaStatus['power'] =
     behaviour.poweredOff === true
       ? { desired: 'stopped', lastHalt: 'poweroff' }
       : { desired: 'running', lastHalt: null };
@@ -177,6 +177,10 @@ async function main(): Promise<void> {
     pid: process.pid,
     uptimeMs: performance.now() - started,
     version: '0.0.0',
+    qemuVersion: null,
+    starting: false,
+    slowdowns: [],
+    detection: { leaseMs: 40, configuredLeaseMs: 40, recentElections: 0 },
     formats,
     spoken: formats.protocol.newest,
     cluster: config.cluster,
@@ -225,6 +229,7 @@ async function main(): Promise<void> {
             ? { code: 'WAL_READ', detail: 'op 5: Input/output error', at: '2026-01-02T03:04:05.678Z' }
             : null,
         address: '127.0.0.1',
+        paths: [],
         silentMs: 0,
         breaks: 0,
         refused:

@@ -21,8 +21,6 @@ export interface Situation extends Partial<Omit<Verdict<string>, 'members' | 'se
   readonly standings?: Readonly<Record<string, MemberStanding>>;
   readonly needed?: Readonly<Record<string, MemberVerdict<string>['neededFor']>>;
   readonly power?: ReplicaStatus['power'];
-  /** Members that speak protocol 10. */
-  readonly legacy?: readonly string[];
 }
 
 export function rowsOf(situation: Situation): ReplicaStatus[] {
@@ -40,7 +38,7 @@ export function rowsOf(situation: Situation): ReplicaStatus[] {
     guest: standing === 'in-sync' || standing === 'out-of-sync',
   }));
   return names.map((node, index) => {
-    const old = {
+    const status = {
       node,
       formats,
       index,
@@ -50,13 +48,14 @@ export function rowsOf(situation: Situation): ReplicaStatus[] {
       gate: node === primary && outage === null ? 'open' : 'closed',
       guest: { state: 'ready' },
       bootWait: null,
+      slowdowns: [],
+      detection: { leaseMs: 60, configuredLeaseMs: 60, recentElections: 0 },
       sync: { active: null },
       peers: peers.filter(({ name }) => name !== node),
       release: { inSync: names.filter((_name, i) => members[i]?.standing === 'in-sync') },
     } as unknown as ReplicaStatus;
-    if (situation.legacy?.includes(node) === true) return old;
     const power = situation.power ?? { desired: 'running', lastHalt: null };
-    return { ...old, power, protection: node === primary ? verdict : null };
+    return { ...status, power, protection: node === primary ? verdict : null };
   });
 }
 

@@ -42,7 +42,6 @@ t.test('a VM that serves', (t) => {
   );
   t.equal(line(alone), 'UNPROTECTED: h2 and h3 are out of sync. Run: falcon sync /db --node h2');
   t.equal(line({ tolerated: 0, designed: 0 }), 'UNPROTECTED: the VM runs on one host only');
-  t.equal(line({ ...alone, legacy: ['h1'] }), line(alone), 'also under an older primary');
   t.end();
 });
 

@@ -71,11 +71,11 @@ t.test('a guest that is slow to shut down, or has no primary, is left as it is',
 t.test('only a stopped VM is powered on', async (t) => {
   const interrupt = new Interrupt();
   t.teardown(() => interrupt.dispose());
-  const clusters = [stopped, {}, { legacy: ['h1'] }].map((situation) => scriptedCluster(situation));
+  const clusters = [stopped, {}].map((situation) => scriptedCluster(situation));
   for (const cluster of clusters) await powerOn(cluster, interrupt);
   t.same(
     clusters.map(({ params }) => params),
-    [[{ desired: 'running' }], [], []],
+    [[{ desired: 'running' }], []],
   );
 });
 

@@ -15,6 +15,7 @@ import { shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
 import { CheckedPaths } from '../../src/daemon/state/checked-paths.js';
 import type { Shape } from '../../src/guest/shape.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
+import { formats } from '../../src/lib/formats.js';
 import { Random } from '../../src/lib/random.js';
 import { findAll } from '../../src/operations/moved.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
@@ -133,7 +134,14 @@ function operatorOf(
   const shape = isVm ? { id: shapeOf(latest).id, earlier: [shapeOf(config).id] } : undefined;
   let asked = 0;
   const host = (node: string): unknown => ({
-    ask: async () => ({ node, role: node === 'h1' ? 'primary' : 'backup', view: ++asked, peers: [], shape }),
+    ask: async () => ({
+      node,
+      formats,
+      role: node === 'h1' ? 'primary' : 'backup',
+      view: ++asked,
+      peers: [],
+      shape,
+    }),
     config: async () => configOf(node),
   });
   return { directory: scratch, config, host } as unknown as OpenCluster;

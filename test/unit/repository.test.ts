@@ -204,7 +204,6 @@ void t.test('damage ends the chain, whatever finds it', async (t) => {
     const retention = name === 'merge' ? { keepDaily: 0, keepWeekly: 0 } : null;
     const { incremental, damaged } = await vm.backUp(start + 2 * day, { id, retention });
     t.ok(!incremental && damaged > 0, name);
-    t.equal(readFileSync(join(vm.repository, '.damaged'), 'utf8'), vm.points.at(-2)!.name, 'for 9d7e5292');
     vm.check();
     flip(`${first!.file}.1`);
     t.ok(

@@ -91,7 +91,7 @@ void t.test('health names each cause once', async (t) => {
     { node: 'h1', slowdowns: [{ code: 'LINK_SLOW', detail: '90 ms' }, storage(100)] },
     { node: 'h2', slowdowns: [storage(2000)] },
     { node: 'h3', slowdowns: [storage(100)] },
-    { node: 'h4' },
+    { node: 'h4', slowdowns: [] },
   ]);
   t.same(texts, ['slow storage on h1, h3 (100 ms) and h2 (2000 ms)', 'slow links on h1 (90 ms)']);
 });

@@ -16,9 +16,9 @@ const away: Situation = {
 };
 const stopped: Situation = { outage: 'stopped', power: { desired: 'stopped', lastHalt: 'poweroff' } };
 
-t.test('an older primary yields the same verdict', (t) => {
+t.test('the estimate from the peer list equals the verdict', (t) => {
   for (const situation of [{}, spare, alone, away, { standings: { h3: 'witness' } } as const])
-    t.strictSame(verdictOf(rowsOf({ ...situation, legacy: ['h1'] })[0]!), rowsOf(situation)[0]?.protection);
+    t.strictSame(verdictOf({ ...rowsOf(situation)[0]!, protection: null }), rowsOf(situation)[0]?.protection);
   t.end();
 });
 

@@ -21,8 +21,8 @@ export interface PeerStatus {
   readonly name: string;
   /** The address of the member's current host. */
   readonly address: string;
-  /** The preferred one first. Older releases omit it. */
-  readonly paths?: readonly PathStatus[];
+  /** The preferred one first. */
+  readonly paths: readonly PathStatus[];
   readonly connected: boolean;
   /**
    * The time since its last message; members send continuously. null: none has arrived since this replica
@@ -137,7 +137,7 @@ export interface SyncRecord {
   readonly durationMs: number;
   /** How long the source's guest was paused. */
   readonly pauseMs: number;
-  /** The pause is one step, `saveMs`. The other parts are 0, unless the source runs 0.3.0 or earlier. */
+  /** The pause is one step, `saveMs`. The other parts are 0. */
   readonly pauseParts: {
     readonly stopMs: number;
     readonly collectMs: number;
@@ -377,8 +377,8 @@ export interface ReplicaStatus {
   /** A bridge port that STP keeps from passing the VM's frames, and its state. Absent: there is none. */
   readonly blockedPort?: string;
   readonly version: string;
-  /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. Older releases omit it. */
-  readonly qemuVersion?: string | null;
+  /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. */
+  readonly qemuVersion: string | null;
   /** The protocol and file format versions that this daemon supports. */
   readonly formats: Formats;
   /** The protocol version that this cluster writes: the newest that all members support. */
@@ -401,8 +401,8 @@ export interface ReplicaStatus {
   readonly gate: 'open' | 'closed' | 'armed';
   /** As the primary, it accepts client input. */
   readonly admitted: boolean;
-  /** It has booted the VM, and the initial sync is under way, for `timeouts.initialSyncMs` at most. Absent before protocol 12. */
-  readonly starting?: boolean;
+  /** It has booted the VM, and the initial sync is under way, for `timeouts.initialSyncMs` at most. */
+  readonly starting: boolean;
   readonly guest: {
     readonly state: GuestState;
     /** Counts the boots of this replica's guest. */
@@ -432,9 +432,9 @@ export interface ReplicaStatus {
   readonly usage?: GuestUsage;
   /** Absent: no backups are scheduled. */
   readonly schedule?: ScheduleStatus;
-  /** Absent: an older release, or no virtual hardware. */
+  /** Absent: no virtual hardware. */
   readonly shape?: ShapeStatus | undefined;
-  /** Absent: an older release, a witness, or no virtual hardware. */
+  /** Absent: a witness, or no virtual hardware. */
   readonly machine?: MachineStatus | undefined;
   /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */
   readonly cpu?: Vcpu;
@@ -442,19 +442,19 @@ export interface ReplicaStatus {
   readonly disks: DiskStatus | null;
   /** null: a guest is known, or this replica does not lead. */
   readonly bootWait: BootWaitStatus | null;
-  /** null: this replica is not the primary. Absent: it speaks protocol 10 or older. */
-  readonly protection?: Verdict<string> | null;
-  /** As this replica has it from the log. `lastHalt` is null if this process has seen no halt. Absent as `protection` is. */
-  readonly power?: {
+  /** null: this replica is not the primary. */
+  readonly protection: Verdict<string> | null;
+  /** As this replica has it from the log. `lastHalt` is null if this process has seen no halt. */
+  readonly power: {
     readonly desired: DesiredState;
     readonly lastHalt: HaltCause | null;
     /** The guest has halted, and this primary is still sending its last disk writes to the backups. */
     readonly syncing?: true;
   };
-  /** What slows this replica without making it unready. Absent: it runs an older release. */
-  readonly slowdowns?: readonly Slowdown[];
-  /** Failure detection as it has adapted. Absent: the replica runs an older release. */
-  readonly detection?: {
+  /** What slows this replica without making it unready. */
+  readonly slowdowns: readonly Slowdown[];
+  /** Failure detection as it has adapted. */
+  readonly detection: {
     readonly leaseMs: number;
     readonly configuredLeaseMs: number;
     /** Unplanned elections that this replica has seen in the last 15 minutes. */
@@ -486,7 +486,7 @@ export interface ReplicaStatus {
   readonly peers: readonly PeerStatus[];
   readonly sync: SyncStatus;
   readonly release: ReleaseStatus;
-  /** Of a primary with a VM and backups for it, from protocol 11. */
+  /** Of a primary with a VM and backups for it. */
   readonly backups?: BackupsStatus;
   readonly outputs: readonly OutputStatus[];
   /** Members that diverge repeatedly. Their next resync is delayed, because each one pauses the VM briefly. */

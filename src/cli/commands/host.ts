@@ -131,7 +131,10 @@ async function describeHost(
 }
 
 /** undefined: neither the host nor the options give both figures. Errors: USAGE. */
-function capacityOf(options: Options, found: Pick<HostSurvey, 'cpus' | 'diskMiB'>): Capacity | undefined {
+function capacityOf(
+  options: Options,
+  found: Partial<Pick<HostSurvey, 'cpus' | 'diskMiB'>>,
+): Capacity | undefined {
   const [count, size] = [options.value('vcpus'), options.value('disk')];
   const vcpus = count === null ? found.cpus && vcpusPerCpu * found.cpus : parseCount(count, '--vcpus');
   const diskMiB = size === null ? found.diskMiB : parseSize(size, '--disk');

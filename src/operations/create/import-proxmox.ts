@@ -97,7 +97,7 @@ function commandLineOf({ vm, showcmd }: ProxmoxSource, differences: Differences)
 
 /** Those that the VM will be on. Errors: HOST_UNREACHABLE, VERSION_MISMATCH. */
 async function bridgesOf({ machines: [first] }: ClusterSpec): Promise<readonly Bridge[]> {
-  return first === undefined ? bridgesHere() : ((await surveyHost(first.split('=')[0]!)).networks ?? []);
+  return first === undefined ? bridgesHere() : (await surveyHost(first.split('=')[0]!)).networks;
 }
 
 /** Errors: USAGE. */

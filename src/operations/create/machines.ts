@@ -83,7 +83,7 @@ export async function findMachines(wanted: MachinesSpec, output: Output): Promis
     machines.length > 0 && guests.every(({ survey: found }) => found.kvm && found.kvmTrouble === null);
   const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
   const ports = surveyed.flatMap(({ survey: found }) => found.ports);
-  const vmNames = surveyed.flatMap(({ survey: found }) => found.vmNames ?? []);
+  const vmNames = surveyed.flatMap(({ survey: found }) => found.vmNames);
   return { machines, kvm, surveys: guests, isolated, ports, vmNames };
 }
 
@@ -130,7 +130,7 @@ async function withLanAddress(one: Surveyed, peers: readonly string[], output?: 
 }
 
 /** A failover would put the VM on another network of the same name. */
-function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: readonly string[]): string[] {
+function isolatedBridges({ ssh, survey: { networks } }: Surveyed, wanted: readonly string[]): string[] {
   const names = wanted.map((port) => parsePort(port).bridge);
   return networks
     .filter(({ name, hasUplink }) => names.includes(name) && !hasUplink)

@@ -55,7 +55,7 @@ async function hasRestarted(
   if (primary === null) return false;
   try {
     // After a failover the guest may have powered off before the new primary had the order.
-    if (verdictOf(primary).outage === 'stopped' && primary.power?.desired === 'stopped')
+    if (verdictOf(primary).outage === 'stopped' && primary.power.desired === 'stopped')
       await request(place, primary, { desired: 'running' });
     return (await ask(place, primary.node, params)) > params.bootOp;
   } catch (error) {

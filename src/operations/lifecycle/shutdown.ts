@@ -126,7 +126,7 @@ async function powerOff(place: OpenCluster, cutAfterMs: CutAfterMs, output: Outp
 /** Until the order lapses, the primary would press the button, and keep the VM off after a reboot. */
 async function withdraw(place: OpenCluster): Promise<void> {
   const primary = primaryOf(await fetchAll(place));
-  if (primary?.power?.desired !== 'down' || isOff(primary)) return;
+  if (primary?.power.desired !== 'down' || isOff(primary)) return;
   await place
     .host(primary.node)
     .ask('power', { desired: 'running' }, { timeoutMs: boundsOf(place).adminSlowMs });
@@ -149,7 +149,7 @@ async function untilOff(
     const primary = primaryOf(rows);
     if (primary === null || verdictOf(primary).outage === 'waiting')
       return withoutShutdown(place, rows, cutAfterMs);
-    if (isOff(primary)) return primary.power?.lastHalt === 'cut' ? late : null;
+    if (isOff(primary)) return primary.power.lastHalt === 'cut' ? late : null;
     const leftMs = Math.ceil(end - monotonicMs());
     if (cutAfterMs === null && leftMs <= 0)
       throw new FalconError(
@@ -201,7 +201,7 @@ async function untilSynced(place: OpenCluster, output: Output): Promise<StatusRo
   let [rows, reportAt] = [[] as StatusRow[], monotonicMs() + bounds.progressMs];
   const done = async (): Promise<boolean> => {
     rows = await fetchAll(place);
-    if (primaryOf(rows)?.power?.syncing !== true) return true;
+    if (primaryOf(rows)?.power.syncing !== true) return true;
     if (monotonicMs() >= reportAt) {
       reportAt = Infinity;
       output.say("sending the guest's last disk writes to the backups");

@@ -22,7 +22,7 @@ export const transient: readonly ErrorCode[] = [
 export function isPoweredOff(rows: readonly StatusRow[]): boolean {
   const primary = primaryOf(rows);
   const asked = primary === null ? answered(rows) : [primary];
-  return asked.some(({ power }) => power !== undefined && power.desired !== 'running');
+  return asked.some(({ power }) => power.desired !== 'running');
 }
 
 /** Does nothing unless the VM is off. Does not wait for the boot. Errors: START_FAILED, INTERRUPTED, the daemon's refusal. */

@@ -79,7 +79,7 @@ export async function waitForService(
           : `${name} serves: ${role}`;
       return { text, code: exitCodes.ok, rows, connected: byPort };
     }
-    if (primary?.power?.desired === 'stopped')
+    if (primary?.power.desired === 'stopped')
       return { text: healthLine(healthOf(place, rows)), code: exitCodes.failure, rows };
     const waits = longWait(place, rows);
     if (waits !== null) return waits;

@@ -161,6 +161,6 @@ const slowdownActions: Readonly<Record<Slowdown['code'], (hosts: string) => stri
 };
 
 export function slowdownAdvice({ rows }: Sighting, code: Slowdown['code']): Advice | null {
-  const slow = answered(rows).filter(({ slowdowns = [] }) => slowdowns.some((one) => one.code === code));
+  const slow = answered(rows).filter(({ slowdowns }) => slowdowns.some((one) => one.code === code));
   return slow.length === 0 ? null : { action: slowdownActions[code](listed(slow.map(({ node }) => node))) };
 }

@@ -280,9 +280,9 @@ function diskTexts({ disksDiffer }: Verdict<string>): string[] {
 
 /** null: there were few. A member that has restarted knows of fewer than the others. */
 function electionsText(rows: readonly StatusRow[], { detection }: ReplicaStatus): string | null {
-  const count = Math.max(...answered(rows).map((row) => row.detection?.recentElections ?? 0));
+  const count = Math.max(...answered(rows).map((row) => row.detection.recentElections));
   if (count < bounds.electionsRepeated) return null;
-  const slowed = detection !== undefined && detection.leaseMs > detection.configuredLeaseMs;
+  const slowed = detection.leaseMs > detection.configuredLeaseMs;
   const lease = slowed ? `, so the lease is now ${detection.leaseMs} ms` : '';
   return `${count} unplanned elections in ${bounds.electionsWindowMs / 60_000} minutes${lease}`;
 }
@@ -290,7 +290,7 @@ function electionsText(rows: readonly StatusRow[], { detection }: ReplicaStatus)
 function outageText(what: string, primary: ReplicaStatus, verdict: Verdict<string>): string {
   const { outage, members, isolation } = verdict;
   if (outage === 'stopped')
-    return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down, or for its host' : 'powered itself off'}`;
+    return `${what} ${primary.power.desired === 'down' ? 'was shut down by falcon down, or for its host' : 'powered itself off'}`;
   if (isolation !== undefined) return `${what} waits a few seconds for its repository to confirm this site`;
   if (outage === 'held')
     return `output is held until a backup is in sync (output.whenUnprotected)${because(members)}`;

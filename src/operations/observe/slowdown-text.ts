@@ -10,7 +10,7 @@ const causes: Readonly<Record<Slowdown['code'], string>> = {
 
 /** Like `slow storage on h1, h2 (an fsync takes 100 ms)`. Members with the same detail share one text. */
 export function slowdownTexts(replicas: readonly Pick<ReplicaStatus, 'node' | 'slowdowns'>[]): string[] {
-  const all = replicas.flatMap(({ node, slowdowns = [] }) => slowdowns.map((one) => ({ ...one, node })));
+  const all = replicas.flatMap(({ node, slowdowns }) => slowdowns.map((one) => ({ ...one, node })));
   return Object.entries(causes).flatMap(([code, cause]) => {
     const found = all.filter((one) => one.code === code);
     const groups = [...new Set(found.map(({ detail }) => detail))].map((detail) => {

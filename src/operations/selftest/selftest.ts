@@ -65,7 +65,7 @@ async function pathsText(cluster: RunningVm['cluster']): Promise<string> {
 
 async function exercise(vm: RunningVm, baseline: Latencies, mostBytesPerSecond: number): Promise<void> {
   const { cluster, client, checks, seen, output } = vm;
-  const { qemuVersion = null } = await checks.during('start', () => awaitProtection(vm));
+  const { qemuVersion } = await checks.during('start', () => awaitProtection(vm));
   const { accelerator, cpuModel, cpus } = qemuVmOf(cluster.config);
   seen.vm = { fabric: cluster.config.fabric, accelerator, cpuModel, cpus, qemuVersion };
   const paths = await pathsText(cluster);
