@@ -66,6 +66,7 @@ export class Daemons {
     return {
       ...{ node: host.name, role: host === primary ? 'primary' : 'backup', view: site.view, peers: [] },
       ...{ version, formats, protection: this.verdict, schedule: status ?? undefined },
+      ...{ power: { desired: 'running', lastHalt: null }, slowdowns: [], detection: { recentElections: 0 } },
     };
   }
 

@@ -267,6 +267,7 @@ export class Daemons {
         frozen: machine.guest === 'frozen' ? { reason: 'a fault' } : null,
         ...(machine.guest === 'serves' && { newest: true }),
       },
+      ...{ slowdowns: [], detection: { recentElections: 0 } },
       power: { desired: engine.desired, lastHalt: engine.lastHalt },
       disks: { content: machine.images.has(machine.imagePath) ? 'whole' : 'empty', levelAt: null },
       bootWait:
