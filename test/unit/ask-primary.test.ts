@@ -11,7 +11,13 @@ function place(leader: () => string, copy: (host: string) => Promise<unknown>): 
   const host = (name: string): unknown => ({
     ask: (method: string) =>
       method === 'status'
-        ? Promise.resolve({ node: name, role: name === leader() ? 'primary' : 'backup', view: 1, peers: [], formats })
+        ? Promise.resolve({
+            node: name,
+            role: name === leader() ? 'primary' : 'backup',
+            view: 1,
+            peers: [],
+            formats,
+          })
         : copy(name),
   });
   return { config: { nodes: ['h1', 'h2', 'h3'].map((name) => ({ name })) }, host } as unknown as OpenCluster;
@@ -100,6 +106,7 @@ t.test('a machine that is gone is not waited for', async (t) => {
               role: name === 'h1' ? 'primary' : 'backup',
               view: 1,
               gate: 'open',
+              formats,
               peers,
             })
           : new Promise((_, reject) =>

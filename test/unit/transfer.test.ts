@@ -294,42 +294,38 @@ void t.test('a guest that has parted is compared with all of its memory', (t) =>
 });
 
 void t.test('a copy that is made in its turn gives way to one that is asked for', (t) => {
-  const source = sourceWith();
+  let source = sourceWith();
   const out: SessionEffect[] = [];
-  const peers = [1, 2].map((node) => {
+  const peers = [1, 2, 3, 4].map((node) => {
     return { node, reachable: true, running: true, upToDate: true, ...plainPeer, syncOp: 17 };
   });
+  const tick = (now: number): void =>
+    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
   const ask = (peer: number, cause: Cause, now: number): void => {
     source.step({ type: 'request', now, peer, cause }, out);
-    source.step({ type: 'tick', now, view: 1, canBeSource: true, peers }, out);
+    tick(now);
   };
-  source.step({ type: 'tick', now: 0, view: 1, canBeSource: true, peers }, out);
-  ask(2, 'mode', 0);
-  t.match(source.running[0], { peer: 2, reason: 'turn' });
+  const running = (): string[] => source.running.map(({ peer, reason }) => `${peer} ${reason}`).sort();
+  const fillLanes = (): void => {
+    tick(0);
+    ask(2, 'mode', 0);
+    for (const peer of [3, 4]) ask(peer, 'operator', 0);
+  };
+  fillLanes();
+  t.same(running(), ['2 turn', '3 asked', '4 asked'], 'it runs on while a lane is free');
   ask(1, 'operator', 5);
-  t.match(source.running[0], { peer: 1, reason: 'asked' });
-  t.match([...source.queue.requests], [[1, 'asked']], 'the other has to be given its turn anew');
+  t.same(running(), ['1 asked', '3 asked', '4 asked']);
+  t.equal(source.queue.requests.get(2), undefined, 'the other has to be given its turn anew');
   ask(2, 'operator', 10);
-  t.match(source.running[0], { peer: 1 }, 'nothing else gives way');
+  t.same(running(), ['1 asked', '3 asked', '4 asked'], 'nothing else gives way');
   ask(2, 'mode', 15);
-  t.match(
-    [...source.queue.requests],
-    [
-      [1, 'asked'],
-      [2, 'asked'],
-    ],
-    'a turn takes no request away',
-  );
-  source.step(
-    { type: 'failed', now: 20, session: source.running[0]?.session ?? 0, why: 'it was to be' },
-    out,
-  );
-  source.step({ type: 'tick', now: 25, view: 2, canBeSource: true, peers }, out);
-  ask(2, 'mode', 25);
+  t.equal(source.queue.requests.get(2), 'asked', 'a turn takes no request away');
+
+  source = sourceWith();
+  fillLanes();
   ask(2, 'operator', 30);
-  t.match(source.running[0], { peer: 2, reason: 'asked' });
   ask(1, 'operator', 35);
-  t.match(source.running[0], { peer: 2 }, 'one that is asked for meanwhile is no turn any more');
+  t.same(running(), ['2 asked', '3 asked', '4 asked'], 'one that is asked for meanwhile is no turn any more');
   t.end();
 });
 

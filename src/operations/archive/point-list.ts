@@ -4,13 +4,13 @@ import { z } from 'zod';
 import { consistencies } from '../../api/archive/manifest.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 
-/** Release 0.4.0 omits the fields with a default. */
+/** The fields with a default are absent from the reports of earlier releases. */
 export const reportSchema = z.object({
   /** ISO 8601. */
   at: z.string(),
-  name: z.string(),
+  name: z.string().default(''),
   /** What an operator has named it; null: retention applies to it. */
-  label: z.string().nullable(),
+  label: z.string().nullable().default(null),
   file: z.string(),
   /** The instant that it shows, and the id of its repository; null: its manifest does not have it. */
   createdAt: z.string().nullable().default(null),
@@ -21,11 +21,11 @@ export const reportSchema = z.object({
   /** The room that it adds: that of the files which it needs, and no earlier point does. */
   bytes: z.number().nullable(),
   /** The part of that in images of expired points. */
-  expiredBytes: z.number(),
+  expiredBytes: z.number().default(0),
   /** Why it is only crash-consistent despite a guest agent. */
-  crashReason: z.string().nullable(),
+  crashReason: z.string().nullable().default(null),
   /** The least recent verification among the files that it needs; null: one has had none. */
-  verifiedAt: z.string().nullable(),
+  verifiedAt: z.string().nullable().default(null),
   /** Why it cannot be restored; null: nothing was found. */
   problem: z.string().nullable(),
 });
