@@ -20,7 +20,7 @@ function renameTiming(directory: string): void {
   writeState(directory, 'remembered', { ...rest, safety: timing });
 }
 
-/** With `durability: memory`, `clean-stop` said that the log is complete. A marker in the log's directory overrides it. */
+/** With `durability: memory`, `clean-stop` recorded that the log is complete. A marker in the log's directory overrides it. */
 function replaceCleanStop(directory: string): void {
   const [cleanStop, wal] = [join(directory, 'clean-stop'), nodeFile(directory, 'wal')];
   if (!existsSync(cleanStop)) return;

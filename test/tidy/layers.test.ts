@@ -55,8 +55,8 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   'src/api': {
     config: [],
     archive: ['config'],
-    directory: ['archive', 'config'],
-    admin: ['archive', 'config', 'directory'],
+    directory: ['config'],
+    admin: ['config', 'directory'],
     host: ['admin', 'archive', 'config', 'directory'],
   },
   'src/daemon': {

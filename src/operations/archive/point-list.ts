@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { consistencies } from '../../api/archive/manifest.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 
-/** The fields with a default are absent from the reports of earlier releases. */
+/** The defaults are those of a point that could not be read. */
 export const reportSchema = z.object({
   /** ISO 8601. */
   at: z.string(),
