@@ -11,7 +11,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { laterMedia, type MediaOrder } from './media.js';
 import { type ArchiveRun, later, type ScheduleOrder } from './schedule.js';
 import { isLaterOrder, type ShapeOrder } from './shape.js';
-import { type DesiredState, type HaltCause } from './verdict.js';
+import type { DesiredState, HaltCause } from './verdict.js';
 
 export interface PowerOrder {
   /** Of two power orders, the later view wins, and within a view the higher `count`. */

@@ -21,7 +21,7 @@ import { Serial } from '../../lib/serial.js';
 import type { CrashRecord, IntentFiles } from '../../ports/disk-notes.js';
 import { crashRecordSchema, type StoredHistory, type StoredImage } from '../../state/disk-schemas.js';
 import { nodeFile } from '../../state/node-files.js';
-import { type DiskHistory, type ExtentRun, type StampRun } from '../../wire/disk-history.js';
+import type { DiskHistory, ExtentRun, StampRun } from '../../wire/disk-history.js';
 import type { JournalRecord } from './disk-journal.js';
 import { changeSince, firstExtentOf, type LastWrites, sampleExtents } from './fingerprint.js';
 import { intendedSince, intentsOf, resetIntents } from './write-intents.js';

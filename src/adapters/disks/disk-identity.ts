@@ -17,7 +17,7 @@ import { Serial } from '../../lib/serial.js';
 import type { DiskNote, GuestWrites } from '../../ports/disk-notes.js';
 import type { Identity } from '../../state/disk-schemas.js';
 import { readState, writeState, writeStateAsync } from '../../state/node-files.js';
-import { type DiskHistory } from '../../wire/disk-history.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
 import {
   changeSince,
   DeviceSampler,

@@ -28,7 +28,7 @@ import { syncDirectory, writeForced } from '../../lib/forced-file.js';
 import { openFile } from '../../lib/open-file.js';
 import type { UpdateRecord } from '../../state/disk-schemas.js';
 import { nodeFile, readState, writeState } from '../../state/node-files.js';
-import { type DiskHistory } from '../../wire/disk-history.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
 import { DiskIdentity } from './disk-identity.js';
 import { type PageWrite, replayWrites } from './disk-journal.js';
 import { fileId, isSameId, takeFingerprint, withImage } from './fingerprint.js';

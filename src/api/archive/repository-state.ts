@@ -1,7 +1,7 @@
 /** What a repository records beside its points, as `falcon points status` reports and changes it. */
 import { z } from 'zod';
 
-import { type Schedule } from '../../guest/schedule.js';
+import type { Schedule } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
 import { cadenceSchema, retentionSchema } from '../../state/member-schemas.js';
 import type { QemuVmConfig } from '../config/vm-config.js';
