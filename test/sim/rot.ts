@@ -118,7 +118,12 @@ export async function rot(
   await drill.until('no scrub begins', () => (lastPass(drill)?.number ?? 0) > before);
   await strike(drill, upset);
   const hasEnded = (): boolean => lastPass(drill)?.endedAt != null && lastPass(drill)!.number > before;
+  // With a resync for each response, no read is undisturbed, and a suspect takes all `scrubReadsMax` reads.
+  const resyncsAlways = world.options.release === 'synchronised' && world.options.backups === 'active';
+  const pausesClients = resyncsAlways && !(await drill.pass(drill.patienceMs, hasEnded));
+  if (pausesClients) drill.ledger.quiet = true;
   assert(await drill.pass(8 * drill.patienceMs, hasEnded), 'the scrub does not end');
+  if (pausesClients) drill.ledger.resume();
 
   const { lost } = lastPass(drill)!;
   const left = drill.hosts.filter(isRotten);
