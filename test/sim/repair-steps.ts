@@ -25,6 +25,8 @@ interface Moment {
   readonly primary: SimNode;
   readonly backup: SimNode;
   readonly drill: Drill;
+  /** Half of the time for reaching the step has passed. */
+  readonly isLate: boolean;
 }
 
 const holds = ({ primary, backup }: Moment): boolean => backup.seen.stamp === primary.seen.stamp;
@@ -39,7 +41,9 @@ const moments: Record<string, (moment: Moment) => boolean> = {
   'the backup reads its pages': ({ target }) => target === 'digesting',
   'the report is on its way': ({ source, target }) => source === 'ordered' && target === 'receiving',
   'the checkpoint is requested': ({ source }) => source === 'asked',
-  'the checkpoint is on its way': (moment) => moment.source === 'closing' && !holds(moment),
+  // Where further checkpoints follow, the last one may always arrive before the source closes.
+  'the checkpoint is on its way': (moment) =>
+    (moment.source === 'closing' || (moment.isLate && moment.source === 'streaming')) && !holds(moment),
   'the backup holds the checkpoint': (moment) =>
     moment.source === 'closing' && moment.target === 'receiving' && holds(moment),
   [needsPrediction]: (moment) => moment.source === 'streaming' && holds(moment),
@@ -63,6 +67,7 @@ function repairStep(name: string, isReached: (moment: Moment) => boolean): Strea
         await drill.until('clients are not served', () => ledger.idle);
         ledger.reconnect();
       }
+      const lateAtMs = drill.nowMs + drill.patienceMs / 2;
       const found = await watchFor(drill, name, () => {
         const primary = judge.server;
         const hasRepaired = drill.checkers.passive.repairs > 0;
@@ -75,6 +80,7 @@ function repairStep(name: string, isReached: (moment: Moment) => boolean): Strea
             primary,
             backup,
             drill,
+            isLate: drill.nowMs > lateAtMs,
           });
         });
       });
