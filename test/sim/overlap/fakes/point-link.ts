@@ -12,6 +12,7 @@ export function openPoint(): Promise<object> {
     ...{ name: 'point', label: 'good', manifest: { cluster, vm, createdAt: '2029-01-01T00:00:00.000Z' } },
     history: () => Promise.resolve(null),
     close: () => undefined,
+    [Symbol.dispose]: () => undefined,
     async *read(disk: number) {
       if (disk === 0) yield { start: 0, length: 8, data: Buffer.from(Float64Array.of(pointWrite).buffer) };
     },
