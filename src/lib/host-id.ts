@@ -1,8 +1,8 @@
 /**
  * Distinguishes hosts, whatever their names and addresses.
  *
- * Clones share /etc/machine-id, and often the ssh host keys, but each running kernel draws a boot id of its own. So does
- * a system container, which therefore counts as a host. A trial has its hosts in network namespaces of one kernel.
+ * Clones share /etc/machine-id, and often the ssh host keys, but each running kernel draws a boot id of its own. A trial
+ * has its hosts in network namespaces of one kernel. Containers count as a trial, because the unit's sandbox hides their ids.
  */
 import { statSync } from 'node:fs';
 

@@ -324,6 +324,20 @@ export class Machines {
     writeFileSync(join(root, 'root/.ssh/known_hosts'), readFileSync(join(this.folder, 'known_hosts')));
     const hosts = this.names.map((other) => `${this.address(other)} ${other}\n`);
     writeFileSync(join(root, 'etc/hosts'), ['127.0.0.1 localhost\n', ...hosts].join(''));
+    keepBootId(root);
+  }
+}
+
+/** A unit's sandbox mounts /proc again, which hides the container's boot id. Its daemons would all count as one machine. */
+function keepBootId(root: string): void {
+  const [bootId, copy] = ['/proc/sys/kernel/random/boot_id', '/run/boot-id'];
+  const files = {
+    'etc/tmpfiles.d/boot-id.conf': `C ${copy} - - - - ${bootId}\n`,
+    'etc/systemd/system/falcond@.service.d/boot-id.conf': `[Service]\nBindReadOnlyPaths=${copy}:${bootId}\n`,
+  };
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(root, path)), { recursive: true });
+    writeFileSync(join(root, path), text);
   }
 }
 
