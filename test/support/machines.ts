@@ -331,8 +331,11 @@ export class Machines {
 /** A unit's sandbox mounts /proc again, which hides the container's boot id. Its daemons would all count as one machine. */
 function keepBootId(root: string): void {
   const [bootId, copy] = ['/proc/sys/kernel/random/boot_id', '/run/boot-id'];
+  // The container's own file is deleted, so nothing can be mounted from it or over it.
+  const remount = `cp ${bootId} ${copy} && umount ${bootId} && mount --bind ${copy} ${bootId}`;
   const files = {
-    'etc/tmpfiles.d/boot-id.conf': `C ${copy} - - - - ${bootId}\n`,
+    'etc/systemd/system/boot-id.service': `[Unit]\nDefaultDependencies=no\nBefore=sysinit.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=sh -c '${remount}'\n`,
+    'etc/systemd/system/sysinit.target.d/boot-id.conf': '[Unit]\nWants=boot-id.service\n',
     'etc/systemd/system/falcond@.service.d/boot-id.conf': `[Service]\nBindReadOnlyPaths=${copy}:${bootId}\n`,
   };
   for (const [path, text] of Object.entries(files)) {
