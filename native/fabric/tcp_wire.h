@@ -7,8 +7,8 @@
 // dialler's shows that its hello was not somebody else's, said again, and the listener's that the
 // connection is welcome. The token itself is never sent here.
 //
-// A dialler offers AES-GCM by the end of its nonce, which a listener of protocol 11 takes for
-// random. The listener accepts by the magic of its challenge. Both go into the keys.
+// A dialler offers AES-GCM by the end of its nonce, and the listener accepts by the magic of its
+// challenge. Both go into the keys.
 #pragma once
 
 #include <array>

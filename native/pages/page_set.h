@@ -8,7 +8,7 @@
 //   bitmap = word*
 //   runs   = count (u32), WordRun*      ascending, without overlap
 //
-// QEMU writes its dirty log in either.
+// QEMU writes its dirty log as runs.
 #pragma once
 
 #include <cstddef>
@@ -41,7 +41,7 @@ struct WordRun {
   uint64_t bits;
 };
 
-// Members before protocol 12 read only bitmaps.
+// Bitmaps serve a disk's windows, and a session that copies only disks.
 enum class SetFormat : uint8_t { kBitmap, kRuns };
 
 class PageSet {

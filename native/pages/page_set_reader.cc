@@ -42,7 +42,6 @@ Status PageSetReader::Open(const std::string& path, size_t pages) {
   if (!file_.valid()) return {"PAGE_SET", ErrnoText("open " + path, errno)};
   if (fstat(file_.get(), &opened_) != 0) return {"PAGE_SET", ErrnoText("stat " + path, errno)};
   if (!S_ISREG(opened_.st_mode) || size() > PageSet::MostBytes(pages)) return Misfit();
-  if (is_bitmap()) return Ok();
   uint32_t count = 0;
   if (Status s = Read(std::as_writable_bytes(std::span(&count, 1))); !s.ok()) return s;
   offset_ = sizeof count;
@@ -62,14 +61,6 @@ Status PageSetReader::Read(std::span<std::byte> into) const {
 
 Status PageSetReader::Next(PageSet* piece) {
   *piece = PageSet(pages_);
-  if (!is_bitmap()) return NextRuns(piece);
-  std::vector<std::byte> bitmap(size());
-  if (Status s = Read(bitmap); !s.ok()) return s;
-  offset_ = size();
-  return piece->Load(bitmap);
-}
-
-Status PageSetReader::NextRuns(PageSet* piece) {
   std::vector<WordRun> runs(std::min(kPieceWordRuns, (size() - offset_) / sizeof(WordRun)));
   if (Status s = Read(std::as_writable_bytes(std::span(runs))); !s.ok()) return s;
   const auto count = static_cast<uint32_t>(RunsOfOneStep(runs));

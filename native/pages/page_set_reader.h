@@ -1,4 +1,4 @@
-// Reads a set of pages from a file, such as QEMU's dirty log, in pieces of a bounded size.
+// Reads a set of pages from a file of runs, such as QEMU's dirty log, in pieces of a bounded size.
 #pragma once
 
 #include <sys/stat.h>
@@ -16,20 +16,16 @@ namespace falcon {
 // The file's content may be made up. All errors are PAGE_SET.
 class PageSetReader {
  public:
-  // The file's length tells its format: only a bitmap's is a multiple of 8.
   Status Open(const std::string& path, size_t pages);
-  // Reads the next piece. A bitmap, which only older QEMUs write, is one piece. Fails if the file
-  // has been rewritten since Open.
+  // Reads the next piece. Fails if the file has been rewritten since Open.
   Status Next(PageSet* piece);
   // After Next: that was the last piece.
   [[nodiscard]] bool finished() const { return offset_ == size(); }
 
  private:
   [[nodiscard]] size_t size() const { return static_cast<size_t>(opened_.st_size); }
-  [[nodiscard]] bool is_bitmap() const { return size() % sizeof(uint64_t) == 0; }
   [[nodiscard]] Status Misfit() const;
   Status Read(std::span<std::byte> into) const;
-  Status NextRuns(PageSet* piece);
 
   std::string path_;
   size_t pages_ = 0;

@@ -15,7 +15,7 @@ import { qemuBinary } from '../qemu/lab.js';
 import { Lines } from '../qemu/lines.js';
 import { guestImage } from '../qemu/redis-guest.js';
 import { DIES_WITH_US, PREFIX, remember } from '../qemu/remains.js';
-import { setBits } from '../qemu/tiny.js';
+import { pagesOfRuns } from '../qemu/tiny.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const SILENCE_MS = 10_000;
@@ -141,7 +141,7 @@ export class ProbeGuest {
 
   async collect(): Promise<number[]> {
     await this.qmp.execute('falcon-dirty-collect', { path: this.dirtyPath });
-    return setBits(readFileSync(this.dirtyPath));
+    return pagesOfRuns(readFileSync(this.dirtyPath));
   }
 
   /** One of KVM's statistics; those of vCPUs are summed. */

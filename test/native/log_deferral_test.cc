@@ -1,6 +1,5 @@
-// A primary defers its log only if every member that it feeds can do without commits.
+// For how long a primary defers its log.
 #include "check.h"
-#include "os/crc32c.h"
 #include "plane_pair.h"
 
 namespace {
@@ -9,7 +8,7 @@ using namespace falcon;
 
 constexpr uint64_t kConnection = 77;
 
-// A primary's log, and a member whose words the test writes.
+// A primary's log, and a member that it feeds.
 class Primary {
  public:
   Primary() {
@@ -37,19 +36,7 @@ class Primary {
     log_->Feed(1, 1, 0);
   }
 
-  bool DefersAfter(Awaits awaits) {
-    words_.connection = kConnection;
-    words_.following_view = 1;
-    words_.awaits = awaits;
-    ++words_.sequence;
-    const auto bytes = std::as_bytes(std::span<const PeerWords>(&words_, 1));
-    words_.checksum = Crc32c(bytes.first(offsetof(PeerWords, checksum)));
-    const RemoteAddress to{0, RegionLayout{options_.ring_bytes}.WordsAt(1)};
-    CHECK(member_->Write(0, to, std::span(&bytes, 1)).ok());
-    member_->Ring(0);
-    network_.DeliverEverything();
-    log_->PollPeers(clock_.now);
-    CHECK(log_->peer(1).words.sequence == words_.sequence);
+  bool Defers() {
     log_->Defer(kSecond, clock_.now);
     return log_->defers();
   }
@@ -72,19 +59,11 @@ class Primary {
   test::Member self_;
   std::unique_ptr<Fabric> member_;
   std::unique_ptr<Replication> log_;
-  PeerWords words_{};
 };
-
-TEST(the_log_is_not_deferred_beside_a_member_of_protocol_11) {
-  Primary primary;
-  CHECK(!primary.DefersAfter(Awaits::kUnsaid));
-  CHECK(primary.DefersAfter(Awaits::kCommits));
-  CHECK(!primary.DefersAfter(Awaits::kUnsaid));
-}
 
 TEST(a_shorter_deferral_applies_to_entries_that_wait_already) {
   Primary primary;
-  CHECK(primary.DefersAfter(Awaits::kCommits));
+  CHECK(primary.Defers());
   primary.Append();
   CHECK(primary.Wait(kMillisecond, kSecond) == 1);
   CHECK(primary.Wait(kSecond / 2, kSecond) == 1);
@@ -93,7 +72,7 @@ TEST(a_shorter_deferral_applies_to_entries_that_wait_already) {
 
 TEST(a_deferral_leaves_room_for_what_arrives_during_its_commit) {
   Primary primary;
-  CHECK(primary.DefersAfter(Awaits::kCommits));
+  CHECK(primary.Defers());
   for (int i = 0; i < 63; ++i) primary.Append();
   CHECK(primary.Wait(kMillisecond, kSecond) == 63);
   primary.Append();

@@ -333,8 +333,8 @@ TEST(a_file_is_loaded_whole_or_not_at_all) {
   PageSet set(100000);
   Random random(3);
   for (int i = 0; i < 5000; ++i) set.Set(random.Below(set.pages()));
-  std::vector<std::byte> bytes(set.SavedBytes());
-  set.Save(bytes);
+  std::vector<std::byte> bytes;
+  set.AppendTo(&bytes, SetFormat::kRuns);
   const auto write_file = [&](size_t length) {
     const int fd = open(path.c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0600);
     CHECK(write(fd, bytes.data(), length) == static_cast<ssize_t>(length));

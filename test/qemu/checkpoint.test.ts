@@ -180,14 +180,11 @@ for (const accelerator of ['tcg,thread=multi', 'tcg,thread=single', 'kvm'] as co
   });
 }
 
-void t.test('discards and zero writes are ranges, if falcond allows that', { skip }, async (t) => {
+void t.test('discards and zero writes are ranges', { skip }, async (t) => {
   const { tiny, stream } = await start(t);
   const diskPages = DISK_BYTES / PAGE_BYTES;
   await writeDisk(tiny, 10);
   await diskIo(tiny, `discard 0 ${DISK_BYTES}`);
-  t.equal((await stream.take()).status, 'too large');
-
-  stream.set('zeroRanges', 1);
   await writeDisk(tiny, 100);
   const taken = await stream.take();
   t.same(taken.ranges, [
@@ -207,7 +204,6 @@ void t.test('discards and zero writes are ranges, if falcond allows that', { ski
 const noLoop = run('losetup', '-f').status === 0 ? false : 'there are no loop devices';
 void t.test('zero writes to a block device are ranges too', { skip: skip || noLoop }, async (t) => {
   const { tiny, stream } = await start(t, {}, { device: true });
-  stream.set('zeroRanges', 1);
   await writeDisk(tiny, 10);
   await diskIo(tiny, `write -z 0 ${DISK_BYTES}`);
   await writeDisk(tiny, 70);

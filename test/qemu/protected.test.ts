@@ -10,7 +10,7 @@ import { cannotRun, makeLab, start } from './lab.js';
 import { until } from './lines.js';
 import { Machine } from './machine.js';
 import { numberedFrame } from './peer.js';
-import { setBits } from './tiny.js';
+import { pagesOfRuns } from './tiny.js';
 
 t.setTimeout(1_200_000);
 const skip = cannotRun();
@@ -21,7 +21,7 @@ void t.test('what a device writes is in the dirty log, in every round', { skip }
   const { peer, machine, nic } = await start(makeLab(t), 8);
   const collect = async (): Promise<number[]> => {
     await machine.execute('falcon-dirty-collect', { path });
-    return setBits(readFileSync(path));
+    return pagesOfRuns(readFileSync(path));
   };
   await machine.execute('falcon-dirty-start');
   t.same(await collect(), []);

@@ -27,7 +27,6 @@ const fields = {
   requested: [72, 8],
   waitUs: [80, 4],
   allDevices: [84, 4],
-  zeroRanges: [88, 8],
   largeFrames: [96, 8],
   pageLimit: [104, 8],
   holdDisks: [112, 8],

@@ -135,19 +135,16 @@ export class Tiny {
     writeSync(this.ram, bytes, 0, bytes.length, at);
   }
 
-  /** The pages of the bitmap that QEMU has written. */
+  /** The pages of the dirty log that QEMU has written. */
   async collect(): Promise<number[]> {
     const path = join(this.directory, 'dirty');
     const answer = (await this.qmp.execute('falcon-dirty-collect', { path })) as {
       pages: number;
       total: number;
     };
-    const bitmap = readFileSync(path);
-    const pages = setBits(bitmap);
-    if (answer.pages !== pages.length || answer.total !== bitmap.length * 8)
-      throw new Error(
-        `${JSON.stringify(answer)} for a bitmap of ${bitmap.length} bytes, ${pages.length} set`,
-      );
+    const pages = pagesOfRuns(readFileSync(path));
+    if (answer.pages !== pages.length || pages.some((page) => page >= answer.total))
+      throw new Error(`${JSON.stringify(answer)} for a log of ${pages.length} pages`);
     return pages;
   }
 
@@ -156,7 +153,7 @@ export class Tiny {
   }
 }
 
-/** Of a dirty log that was written as runs. */
+/** Of a dirty log. */
 export function pagesOfRuns(log: Buffer): number[] {
   const pages: number[] = [];
   for (let at = 4; at < log.length; at += 16) {
@@ -167,7 +164,7 @@ export function pagesOfRuns(log: Buffer): number[] {
   return pages;
 }
 
-export function setBits(bitmap: Uint8Array): number[] {
+function setBits(bitmap: Uint8Array): number[] {
   const set: number[] = [];
   for (const [i, byte] of bitmap.entries()) {
     for (let bit = 0; bit < 8; bit++) if ((byte >> bit) & 1) set.push(8 * i + bit);

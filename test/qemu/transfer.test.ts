@@ -8,7 +8,7 @@ import { shareOf } from '../support/rounds.js';
 import { until } from './lines.js';
 import { changedPages, copyOf, copyPages, differingPages } from './pages.js';
 import { RedisGuest } from './redis-guest.js';
-import { setBits } from './tiny.js';
+import { pagesOfRuns } from './tiny.js';
 
 t.setTimeout(1_200_000);
 
@@ -27,7 +27,7 @@ async function timed(
 
 async function collect(guest: RedisGuest): Promise<Set<number>> {
   await guest.qmp.execute('falcon-dirty-collect', { path: guest.dirtyPath });
-  return new Set(setBits(readFileSync(guest.dirtyPath)));
+  return new Set(pagesOfRuns(readFileSync(guest.dirtyPath)));
 }
 
 const figure = (list: number[]): string => {

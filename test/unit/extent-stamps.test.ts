@@ -80,24 +80,20 @@ void t.test('the history of a disk of 64 TiB holds what was written', async (t) 
   t.ok(process.memoryUsage().arrayBuffers - before < 4 * mebibyte);
 });
 
-void t.test('a dirty log names the same extents in both formats', async (t) => {
-  const [ramWords, diskWords] = [8, 40];
+void t.test('a dirty log names the extents that were written', async (t) => {
   const runs = [
     [2, 1, 1n],
     [7, 6, 2n ** 64n - 1n],
     [15, 1, 2n ** 63n],
     [47, 1, 4n],
   ] as const;
-  const bitmap = Buffer.alloc(8 * (ramWords + diskWords));
-  const sparse = Buffer.alloc(4 + 16 * runs.length);
-  sparse.writeUInt32LE(runs.length);
+  const log = Buffer.alloc(4 + 16 * runs.length);
+  log.writeUInt32LE(runs.length);
   for (const [index, [first, count, bits]] of runs.entries()) {
-    for (let word = first; word < first + count; word++) bitmap.writeBigUInt64LE(bits, 8 * word);
-    sparse.writeUInt32LE(first, 4 + 16 * index);
-    sparse.writeUInt32LE(count, 8 + 16 * index);
-    sparse.writeBigUInt64LE(bits, 12 + 16 * index);
+    log.writeUInt32LE(first, 4 + 16 * index);
+    log.writeUInt32LE(count, 8 + 16 * index);
+    log.writeBigUInt64LE(bits, 12 + 16 * index);
   }
-  for (const log of [bitmap, sparse]) {
     t.same(dirtyExtentsOf(log, 2 * mebibyte, 10 * mebibyte), [
       [0, 2],
       [9, 1],
@@ -107,7 +103,6 @@ void t.test('a dirty log names the same extents in both formats', async (t) => {
       () => dirtyExtentsOf(log.subarray(0, -8), 2 * mebibyte, 10 * mebibyte),
     ])
       t.throws(misfit, { code: 'GUEST_STATE_INVALID' });
-  }
 });
 
 void t.test('a dirty log of writes all over a large disk gives a bounded number of runs', (t) => {

@@ -16,8 +16,7 @@ struct PortState {
   uint32_t owes_ms = 0;
   std::span<const std::byte> flows;   // in an epoch: their changes (vm/flows/state/flow_mirror.h)
   std::span<const std::byte> frames;  // not yet taken by the guest, each behind its length (u32)
-  // The state of the built-in service. A real guest has its stations here (vm/lan/stations.h),
-  // which releases up to protocol 11 ignore.
+  // The state of the built-in service. A real guest has its stations here (vm/lan/stations.h).
   std::span<const std::byte> builtin;
 
   void AppendTo(std::vector<std::byte>* out) const;

@@ -31,7 +31,7 @@ static_assert(sizeof(MarkRecord) == 48);
 inline constexpr uint64_t kInputMark = UINT64_MAX;
 // The same from a passive backup, which keeps that input for its replay.
 inline constexpr uint64_t kKeptInputMark = UINT64_MAX - 1;
-// The guest continues after the repair `place`, from the epoch `hash`. From protocol 14 on.
+// The guest continues after the repair `place`, from the epoch `hash`.
 inline constexpr uint64_t kRepairedMark = UINT64_MAX - 2;
 
 [[nodiscard]] inline uint64_t MarkCheck(uint64_t connection, const MarkRecord& record) {

@@ -19,7 +19,7 @@ namespace falcon {
 
 // What a primary's output waits for before it may tell of input. Backups write it too.
 enum class Awaits : uint16_t {
-  kUnsaid = 0,  // by members of protocol 11, which know no input marks
+  kUnsaid = 0,  // until the member has written its words
   kCommits,
   kBackups,  // that they have the input, whether or not it is on their disks
   kNothing,  // by a witness that does not lead
@@ -41,7 +41,7 @@ struct PeerWords {
   uint64_t mail_consumed;     // bytes of the mailbox
   uint64_t delivered_op;      // the writer's guest has been given the log up to here
   // Leases that the primary asks peers to wait, or that the writer waits after `echo_round`.
-  // Members of protocol 11 write 0, which counts as 1.
+  // 0 counts as 1.
   uint16_t stretch;
   Awaits awaits;
   uint32_t checksum;  // CRC32C of everything before

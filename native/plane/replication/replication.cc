@@ -255,11 +255,7 @@ void Replication::Hurry() {
 
 void Replication::Defer(Nanoseconds most, Nanoseconds now) {
   defer_most_ = most;
-  // A backup of protocol 11 executes only committed input, and takes only committed epochs.
-  const bool may =
-      most > 0 && std::ranges::none_of(peers_, [](const auto& peer) {
-        return peer != nullptr && peer->feeding && peer->words.awaits == Awaits::kUnsaid;
-      });
+  const bool may = most > 0;
   if (!may || !defers_) {
     Hurry();
     wal_woken_op_ = 0;

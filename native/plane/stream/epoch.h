@@ -32,7 +32,7 @@ struct EpochHeader {
   uint64_t port_bytes;
   uint64_t device_bytes;
   uint32_t anchor;     // 1: the disks at this epoch may become a generation
-  uint32_t unflushed;  // 1: the guest has made no write durable. Only if StreamAck::paces.
+  uint32_t unflushed;  // 1: the guest has made no write durable
 };
 static_assert(sizeof(EpochHeader) == 56);
 

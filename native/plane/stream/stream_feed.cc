@@ -18,7 +18,6 @@ void StreamFeed::Join(Op since, uint64_t first) {
   ReleaseSources();
   const PeerLink& link = parts_.replication->peer(to_.peer);
   const PlaneOptions& options = *parts_.options;
-  if (to_.generation != link.generation) takes_ranges_.reset();
   to_.generation = link.generation;
   since_ = since;
   first_ = first;
@@ -89,9 +88,8 @@ bool StreamFeed::IsProgress(const StreamAck& ack) const {
 void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   if (IsProgress(ack)) moved_at_ = now;
   seen_ = ack;
-  if (ack.paces() && std::exchange(disk_wait_, ack.disk_wait) != ack.disk_wait)
+  if (ack.has_disk_wait() && std::exchange(disk_wait_, ack.disk_wait) != ack.disk_wait)
     disks_ready_at_ = now + static_cast<Nanoseconds>(std::min(ack.disk_wait, kDiskWaitMost));
-  takes_ranges_ = takes_ranges_.value_or(false) || ack.takes_ranges == ack.mark;
   ring_.SetConsumed(ack.consumed);
   while (!posted_ends_.empty() && backlog_.front()->number <= ack.epoch) {
     Epoch& epoch = *backlog_.front();

@@ -73,11 +73,6 @@ class StreamFeed {
   [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
   // Its link, or the backup itself, has not taken all epochs yet.
   [[nodiscard]] bool sending() const { return posted_ends_.size() < backlog_.size(); }
-  // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
-  // once.
-  [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
-  // It knows EpochHeader::unflushed.
-  [[nodiscard]] bool paces() const { return seen_.since == since_ && seen_.paces(); }
   [[nodiscard]] Nanoseconds disks_ready_at() const { return disks_ready_at_; }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const {
@@ -121,7 +116,6 @@ class StreamFeed {
   size_t posted_records_ = 0;         // of the next one
   std::deque<Leaving> leaving_;       // the fabric may still read these
   StreamAck seen_;
-  std::optional<bool> takes_ranges_;
   Nanoseconds moved_at_ = 0;
   uint64_t disk_wait_ = 0;
   Nanoseconds disks_ready_at_ = 0;

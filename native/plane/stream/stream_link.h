@@ -31,20 +31,18 @@ struct StreamAck {
   uint64_t ended = 0;     // 1: it takes no more
   uint64_t syncs = 0;     // grows while it waits for disks that are slow, and not hung
   uint64_t mark = 0;
-  // Equals `mark` if it takes zero ranges. Members of protocol 11 do not write it.
-  uint64_t takes_ranges = 0;
+  uint64_t takes_ranges = 0;  // equals `mark`: a primary of protocol 14 reads it
   // Its disks need so long to catch up, as of the last epoch that wrote them.
   uint64_t disk_wait = 0;
-  uint64_t disk_wait_mark = 0;  // `mark ^ disk_wait`. Releases before 0.2.0 write neither.
+  uint64_t disk_wait_mark = 0;  // `mark ^ disk_wait`, unless the write is torn
 
-  [[nodiscard]] bool paces() const { return disk_wait_mark == (mark ^ disk_wait); }
+  [[nodiscard]] bool has_disk_wait() const { return disk_wait_mark == (mark ^ disk_wait); }
   bool operator==(const StreamAck&) const = default;
 };
 static_assert(sizeof(StreamAck) <= kWordsStride);
 
 // A passive backup tells the primary of a new view which epoch it holds. That takes the place of
-// its acknowledgement until the stream continues. No op has the top bit, so older members ignore
-// it.
+// its acknowledgement until the stream continues. No op has the top bit.
 struct StreamOffer {
   View view = 0;
   uint64_t branch = 0;

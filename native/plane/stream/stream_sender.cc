@@ -256,8 +256,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at,
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
   if (anchor) anchored_at_ = now;
-  const bool unflushed =
-      (taken_.unflushed || parts_.options->ignores_flushes) && AllFeeds(&StreamFeed::paces);
+  const bool unflushed = taken_.unflushed || parts_.options->ignores_flushes;
   op_ = port.delivered_op();
   unlogged_frames_ = port.unlogged_frames();
   header_ = {.bytes = 0,
@@ -401,11 +400,6 @@ bool StreamSender::HasRoom() const {
   return wanted;
 }
 
-bool StreamSender::AllFeeds(bool (StreamFeed::*has)() const) const {
-  return std::ranges::all_of(
-      feeds_, [has](const StreamFeed& feed) { return !feed.joined() || (feed.*has)(); });
-}
-
 // The f fastest backups set the pace. A slower one falls behind, and leaves the in-sync set.
 Nanoseconds StreamSender::HoldDisksUntil(Nanoseconds now) const {
   size_t relied = 0;
@@ -471,7 +465,6 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
 
 void StreamSender::Request(Nanoseconds wait, Nanoseconds now) {
   MoveReaders(Reader::State::kAsking, Reader::State::kRequested);
-  channel().AllowZeroRanges(AllFeeds(&StreamFeed::takes_ranges));
   if (requested_at_ == 0) requested_at_ = now;
   requested_input_ = input_;
   requested_all_ = newcomer_ || !devices_.known();

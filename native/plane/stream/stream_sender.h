@@ -87,7 +87,6 @@ class StreamSender {
   // Whether the guest waits for this backup, which is then never too far behind.
   [[nodiscard]] bool Throttles(const StreamFeed& feed) const;
   [[nodiscard]] bool HasRoom() const;
-  [[nodiscard]] bool AllFeeds(bool (StreamFeed::*has)() const) const;
   // At least; 0: they need not be held.
   [[nodiscard]] Nanoseconds HoldDisksUntil(Nanoseconds now) const;
   [[nodiscard]] bool ClientsWait(Nanoseconds now) const;

@@ -101,7 +101,6 @@ struct TransferOptions {
   [[nodiscard]] size_t state_bytes() const;
   // No guest runs on either side, so the session needs no vm-sync entry.
   [[nodiscard]] bool disks_only() const { return ram_bytes == 0 && !disks.empty(); }
-  [[nodiscard]] bool takes_pieces() const { return set_format != SetFormat::kBitmap; }
   // The region of the source's inbox.
   [[nodiscard]] RegionId SourceInbox() const;
 };

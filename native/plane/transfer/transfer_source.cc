@@ -61,8 +61,7 @@ class Source final : public TransferSource {
           options_.parts->Open(options_.ram_path, options_.ram_bytes, options_.digest_threads);
       if (!s.ok()) return s;
     }
-    size_t inbox_bytes =
-        SourceInboxBytes(pages_, options_.takes_pieces() ? options_.piece_bytes : SIZE_MAX);
+    size_t inbox_bytes = SourceInboxBytes(pages_, options_.piece_bytes);
     if (disks_ != nullptr) {
       if (Status s = disks_->Open(); !s.ok()) return s;
       inbox_bytes = std::max(inbox_bytes, DiskAnswerBytes(options_.disks));

@@ -310,7 +310,7 @@ class Target final : public TransferTarget {
   }
 
   void SendDigests() {
-    if (!options_.takes_pieces() || answer_.size() <= options_.piece_bytes)
+    if (answer_.size() <= options_.piece_bytes)
       return Answer(InboxKind::kDigests, std::move(answer_));
     const auto rest = std::span(answer_).subspan(answered_bytes_);
     const auto piece = rest.first(std::min(rest.size(), options_.piece_bytes));

@@ -94,7 +94,7 @@ static void end_pressure(void)
 
 static uint64_t gather(void)
 {
-    return falcon_epoch_gather(qatomic_read(&stream.shared->zero_ranges));
+    return falcon_epoch_gather();
 }
 
 static uint64_t stall_pages(void)

@@ -63,9 +63,9 @@ void falcon_epoch_add(const GArray *runs);
 
 /*
  * Add what the dirty log has, without consuming it.  Returns how many pages of
- * the staging area that takes.  With @zero_ranges a hole of a disk takes one.
+ * the staging area that takes.  A hole of a disk takes one.
  */
-uint64_t falcon_epoch_gather(bool zero_ranges);
+uint64_t falcon_epoch_gather(void);
 
 /* Copy the gathered pages.  Returns false if a disk cannot be read. */
 bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);

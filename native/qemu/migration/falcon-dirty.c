@@ -127,20 +127,6 @@ static void count_pages(uint64_t first, uint64_t count, void *opaque)
     *(uint64_t *)opaque += count;
 }
 
-static void set_pages(uint64_t first, uint64_t count, void *opaque)
-{
-    bitmap_set(opaque, first, count);
-}
-
-static bool write_bitmap(const char *path, const GArray *runs, size_t words,
-                         Error **errp)
-{
-    g_autofree uint64_t *bitmap = g_new0(uint64_t, words);
-
-    falcon_runs_for_each(runs, set_pages, bitmap);
-    return falcon_write_file(path, bitmap, words * sizeof(*bitmap), errp);
-}
-
 static bool write_runs(const char *path, const GArray *runs, Error **errp)
 {
     g_autoptr(GByteArray) file = g_byte_array_new();
@@ -168,39 +154,34 @@ static RAMBlock *loggable_ram(Error **errp)
     return rb;
 }
 
-FalconDirtyLog *qmp_falcon_dirty_start(bool has_disks, strList *disks,
-                                       Error **errp)
+void qmp_falcon_dirty_start(bool has_disks, strList *disks, Error **errp)
 {
     RAMBlock *rb = loggable_ram(errp);
     g_autoptr(GArray) before = falcon_runs_new();
-    FalconDirtyLog *result;
 
     if (!rb) {
-        return NULL;
+        return;
     }
     if (dirty_log_active) {
         error_setg(errp, FALCON_WRONG_STATE "the dirty log is on");
-        return NULL;
+        return;
     }
     if (!falcon_migration_is_idle()) {
         error_setg(errp, FALCON_WRONG_STATE "a migration uses the dirty log");
-        return NULL;
+        return;
     }
     falcon_clock_watch();
     if (!falcon_disks_start(disks, errp)) {
-        return NULL;
+        return;
     }
     if (!falcon_dirty_log_start(GLOBAL_DIRTY_FALCON, errp)) {
         falcon_disks_stop();
-        return NULL;
+        return;
     }
     dirty_log_active = true;
     /* What was written before does not count. */
     take_log(rb, before);
     trace_falcon_dirty_start(rb->idstr, rb->used_length);
-    result = g_new0(FalconDirtyLog, 1);
-    result->runs = true;
-    return result;
 }
 
 void qmp_falcon_dirty_stop(Error **errp)
@@ -238,8 +219,7 @@ FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, bool has_runs,
     falcon_disks_take(written, log_words(rb) * BITS_PER_LONG);
     falcon_runs_for_each(written, count_pages, &pages);
     trace_falcon_dirty_collect(pages);
-    if (has_runs && runs ? !write_runs(path, written, errp)
-                         : !write_bitmap(path, written, words, errp)) {
+    if (!write_runs(path, written, errp)) {
         falcon_runs_for_each(written, give_back, rb);
         return NULL;
     }

@@ -151,7 +151,7 @@ static uint64_t count_outside_holes(void)
     return count;
 }
 
-uint64_t falcon_epoch_gather(bool zero_ranges)
+uint64_t falcon_epoch_gather(void)
 {
     prepare();
     if (kvm_enabled() && kvm_dirty_ring_enabled()) {
@@ -162,9 +162,7 @@ uint64_t falcon_epoch_gather(bool zero_ranges)
     gather_ram();
     falcon_disks_gather(epoch.pages, epoch.ram_pages);
     g_array_set_size(epoch.holes, 0);
-    if (zero_ranges) {
-        falcon_disks_find_holes(epoch.pages, epoch.ram_pages, epoch.holes);
-    }
+    falcon_disks_find_holes(epoch.pages, epoch.ram_pages, epoch.holes);
     return count_outside_holes() + epoch.holes->len;
 }
 

@@ -64,9 +64,9 @@ void falcon_before_guest_flush(void);
 void falcon_flash_store(BlockBackend *blk, const void *content, size_t bytes);
 
 /*
- * The state of a migration, or of an earlier release, lacks whether the guest
- * has turned a write cache off.  Then every write is durable, until a flush
- * shows that the guest relies on flushes (block/block-backend.c).
+ * The state of a migration lacks whether the guest has turned a write cache
+ * off.  Then every write is durable, until a flush shows that the guest relies
+ * on flushes (block/block-backend.c).
  */
 bool blk_cache_is_unknown(BlockBackend *blk);
 void blk_set_cache_unknown(BlockBackend *blk, bool unknown);

@@ -5,13 +5,12 @@
  *
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
- * It follows the end mark of QEMU's own device state.  Earlier releases stop
- * reading there, and a migration to or from libvirt does not have it, so both
- * keep working.  Numbers are big-endian, as in the state before it.
+ * It follows the end mark of QEMU's own device state.  A migration to or from
+ * libvirt does not have it.  Numbers are big-endian, as in the state before it.
  *
  *   magic    u32
- *   records  u32, then of each: u8 and as many bytes, the device's address or
- *            QOM path; u32 and as many u32, its words
+ *   records  u32, then of each: u8 and as many bytes, the device's address;
+ *            u32 and as many u32, its words
  *   end      the footer of QEMU's last section and the end mark, repeated for
  *            readers that look for them (src/transfer/device-state.ts)
  *
@@ -264,7 +263,6 @@ static const Kind kinds[] = {
 typedef struct Record {
     Object *device;
     const Kind *kind;
-    char *path;
     char *address;
 } Record;
 
@@ -272,7 +270,7 @@ typedef struct Record {
  * The QOM path of a device without an id depends on the order of creation, so
  * it differs between a QEMU that has hot-plugged a device and one that was
  * started with it.  Records are therefore saved by address, which begins with
- * this mark.  They follow by path, for earlier releases.
+ * this mark.
  */
 #define ADDRESS_MARK '@'
 
@@ -297,7 +295,6 @@ static void forget_records(DeviceListener *listener, DeviceState *dev)
 
 static void clear_record(void *record)
 {
-    g_free(((Record *)record)->path);
     g_free(((Record *)record)->address);
 }
 
@@ -309,7 +306,6 @@ static int add_record(Object *device, void *opaque)
         if (object_dynamic_cast(device, kinds[i].type) &&
             DEVICE(device)->realized) {
             Record record = { device, &kinds[i],
-                              object_get_canonical_path(device),
                               address_of(DEVICE(device), &kinds[i]) };
 
             g_array_append_val(records, record);
@@ -320,7 +316,8 @@ static int add_record(Object *device, void *opaque)
 
 static int compare_records(const void *one, const void *other)
 {
-    return strcmp(((const Record *)one)->path, ((const Record *)other)->path);
+    return strcmp(((const Record *)one)->address,
+                  ((const Record *)other)->address);
 }
 
 static void find_records(void)
@@ -339,30 +336,24 @@ static void find_records(void)
     }
 }
 
-static void save_records(QEMUFile *f, bool by_address)
+void falcon_omitted_save(QEMUFile *f)
 {
     guint i, at;
 
+    find_records();
+    qemu_put_be32(f, MAGIC);
+    qemu_put_be32(f, records->len);
     for (i = 0; i < records->len; i++) {
         const Record *record = &g_array_index(records, Record, i);
         Words words = { .values = record_values };
 
         record->kind->words(&words, record->device);
-        qemu_put_counted_string(f, by_address ? record->address : record->path);
+        qemu_put_counted_string(f, record->address);
         qemu_put_be32(f, words.next);
         for (at = 0; at < words.next; at++) {
             qemu_put_be32(f, words.values[at]);
         }
     }
-}
-
-void falcon_omitted_save(QEMUFile *f)
-{
-    find_records();
-    qemu_put_be32(f, MAGIC);
-    qemu_put_be32(f, 2 * records->len);
-    save_records(f, true);
-    save_records(f, false);
 }
 
 static void mark_caches_unknown(Notifier *notifier, void *data)
@@ -387,21 +378,21 @@ void falcon_omitted_expect_migration(void)
     qemu_add_machine_init_done_notifier(&machine_done);
 }
 
-static const Record *find_record(const char *key, bool by_address)
+static const Record *find_record(const char *key)
 {
     guint i;
 
     for (i = 0; i < records->len; i++) {
         const Record *record = &g_array_index(records, Record, i);
 
-        if (!strcmp(key, by_address ? record->address : record->path)) {
+        if (!strcmp(key, record->address)) {
             return record;
         }
     }
     return NULL;
 }
 
-static void load_record(QEMUFile *f, bool *by_address)
+static void load_record(QEMUFile *f)
 {
     Words words = { .loading = true, .values = record_values };
     char key[256];
@@ -420,8 +411,7 @@ static void load_record(QEMUFile *f, bool *by_address)
     for (at = 0; at < words.count; at++) {
         words.values[at] = qemu_get_be32(f);
     }
-    *by_address |= key[0] == ADDRESS_MARK;
-    record = find_record(key, *by_address);
+    record = find_record(key);
     if (record && !qemu_file_get_error(f)) {
         record->kind->words(&words, record->device);
     }
@@ -429,17 +419,15 @@ static void load_record(QEMUFile *f, bool *by_address)
 
 int falcon_omitted_load(QEMUFile *f)
 {
-    bool by_address = false;
     uint32_t count;
 
     find_records();
     mark_caches_unknown(NULL, NULL);
-    /* The state of an earlier release ends here. */
     if (qemu_get_be32(f) != MAGIC) {
-        return 0;
+        return -EINVAL;
     }
     for (count = qemu_get_be32(f); count && !qemu_file_get_error(f); count--) {
-        load_record(f, &by_address);
+        load_record(f);
     }
     return qemu_file_get_error(f);
 }

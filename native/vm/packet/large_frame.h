@@ -1,8 +1,7 @@
 // A TCP frame that stands for several segments, and stays whole between the tap and the guest.
 //
 // A FalconLargeFrame (vm/rings/checkpoint_layout.h) follows its IP packet, where any parser takes
-// it for padding. Its TCP checksum is filled in only on the way to the guest, so a release that
-// does not know the trailer takes it for a reassembled segment, and cuts it.
+// it for padding. Its TCP checksum is filled in only on the way to the guest.
 #pragma once
 
 #include <cstddef>

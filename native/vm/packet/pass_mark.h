@@ -1,5 +1,5 @@
 // The mark behind a TCP segment in the log that says that its connection has no flow. It is
-// Ethernet padding. A release that does not know it opens a flow, which the next checkpoint drops.
+// Ethernet padding.
 #pragma once
 
 #include "vm/packet/packet.h"

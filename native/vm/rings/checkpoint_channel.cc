@@ -39,10 +39,6 @@ void CheckpointChannel::SetStream(uint64_t stream) {
   RingDoorbell(rings_->to_guest_fd());
 }
 
-void CheckpointChannel::AllowZeroRanges(bool allowed) {
-  Store(rings_->checkpoint()->zero_ranges, allowed ? 1 : 0);
-}
-
 void CheckpointChannel::AllowLargeFrames(bool allowed) {
   if (std::exchange(large_frames_, allowed) == allowed) return;
   for (const VmRings* card = rings_; card != nullptr; card = card->next())
@@ -73,6 +69,7 @@ void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {
   FalconCheckpoint& shared = *rings_->checkpoint();
   shared.wait_us = static_cast<uint32_t>(wait / kMicrosecond);
   shared.all_devices = all_devices ? 1 : 0;
+  shared.zero_ranges = 1;
   Store(shared.requested, ++requested_);
   outstanding_ = true;
   RingDoorbell(rings_->to_guest_fd());

@@ -31,7 +31,6 @@ class CheckpointChannel {
   }
   [[nodiscard]] bool under_pressure() const;
   void SetStream(uint64_t stream);
-  void AllowZeroRanges(bool allowed);
   void AllowLargeFrames(bool allowed);
   [[nodiscard]] bool TakesLargeFrames(size_t card) const;
   // 0: only the budget stalls the guest.

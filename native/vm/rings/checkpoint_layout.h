@@ -67,7 +67,7 @@ typedef struct FalconCheckpoint {
   uint64_t requested;
   uint32_t wait_us;      /* the checkpoint is taken when the guest is idle, or after this time */
   uint32_t all_devices;  /* 0: only the device pages that differ from the last checkpoint taken */
-  uint64_t zero_ranges;  /* 1: dirty holes of a disk may be reported as ranges */
+  uint64_t zero_ranges;  /* always 1: the QEMU of release 0.4.0 reads it */
   uint64_t large_frames; /* 1: frames in this NIC's egress ring may end in a FalconLargeFrame */
   uint64_t page_limit;   /* unless 0, so many dirty pages are pressure and stall the vCPUs */
   uint64_t hold_disks;   /* 1: disks start no request while a stream runs. falcond rings. */

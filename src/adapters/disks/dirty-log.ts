@@ -1,4 +1,4 @@
-/** Reads the disks' part of a dirty log. native/pages/page_set.h has its two formats. */
+/** Reads the disks' part of a dirty log. native/pages/page_set.h describes its runs. */
 import { cellExtentsOf } from '../../guest/extent-stamps.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
@@ -34,16 +34,10 @@ export function dirtyExtentsOf(log: Buffer, ramBytes: number, diskBytes: number)
       last[1] = Math.max(last[1], end - last[0]);
     else runs.push([first, end - first]);
   };
-  if (log.length % wordBytes === 0) {
-    if (log.length !== (ramWords + diskWords) * wordBytes) throw sizeMismatch();
-    for (let at = ramWords * wordBytes; at < log.length; at += wordBytes / 2)
-      if (log.readUInt32LE(at) !== 0) add(Math.floor(at / wordBytes), 1);
-  } else {
-    if (log.length < countBytes || log.length !== countBytes + log.readUInt32LE(0) * runBytes)
-      throw sizeMismatch();
-    for (let at = countBytes; at < log.length; at += runBytes)
-      add(log.readUInt32LE(at), log.readUInt32LE(at + 4));
-  }
+  if (log.length < countBytes || log.length !== countBytes + log.readUInt32LE(0) * runBytes)
+    throw sizeMismatch();
+  for (let at = countBytes; at < log.length; at += runBytes)
+    add(log.readUInt32LE(at), log.readUInt32LE(at + 4));
   return runs;
 }
 

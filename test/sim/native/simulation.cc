@@ -425,11 +425,11 @@ Napi::Value Simulation::LogDirty(const Napi::CallbackInfo& info) {
 
 Napi::Value Simulation::TakeDirty(const Napi::CallbackInfo& info) {
   const PageSet dirty = At(info).guest.TakeDirty();
-  Napi::Buffer<std::byte> set = Napi::Buffer<std::byte>::New(info.Env(), dirty.SavedBytes());
-  dirty.Save(std::span(set.Data(), set.Length()));
+  std::vector<std::byte> runs;
+  dirty.AppendTo(&runs, SetFormat::kRuns);
   Napi::Object object = Napi::Object::New(info.Env());
   object.Set("pages", static_cast<double>(dirty.Count()));
-  object.Set("set", set);
+  object.Set("set", Napi::Buffer<std::byte>::Copy(info.Env(), runs.data(), runs.size()));
   return object;
 }
 
