@@ -28,7 +28,6 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
   o.vm = Flag(from, "vm");
   o.builtin = Flag(from, "builtin");
   o.vm_socket = Text(from, "vmSocket");
-  o.tap_gso = from.Has("tapGso") && Flag(from, "tapGso");
   o.mtu = static_cast<int>(Number(from, "mtu"));
   if (from.Has("videoBytes")) o.plane.video_bytes = static_cast<size_t>(Number(from, "videoBytes"));
   if (from.Has("stagedPages")) o.staging = ReadStagingSize(from);

@@ -20,6 +20,11 @@ std::string TapNameOf(int tap) {
   return ioctl(tap, TUNGETIFF, &request) == 0 ? request.ifr_name : "";
 }
 
+bool LacksGsoHeader(int tap) {
+  ifreq request{};
+  return ioctl(tap, TUNGETIFF, &request) == 0 && (request.ifr_flags & IFF_VNET_HDR) == 0;
+}
+
 Status AttachTap(int tap, const std::string& name, bool gso) {
   ifreq request{};
   if (name.empty() || name.size() >= sizeof request.ifr_name)

@@ -30,6 +30,8 @@ Status OpenTap(const std::string& name, bool gso, UniqueFd* tap);
 Status AttachTap(int tap, const std::string& name, bool gso);
 // Empty: it is attached to none, as after the tap was deleted.
 [[nodiscard]] std::string TapNameOf(int tap);
+// False if it is attached to no tap.
+[[nodiscard]] bool LacksGsoHeader(int tap);
 
 // Whether taps take GsoHeader::kUdp, as they do since Linux 6.2.
 [[nodiscard]] bool TapsSegmentUdp();

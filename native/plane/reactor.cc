@@ -80,7 +80,7 @@ Status Reactor::Open(const ReactorOptions& options) {
   if (Status s = OpenCards(); !s.ok()) return s;
   if (Status s = MapFlowRecord(); !s.ok()) return s;
   clock_ = std::make_unique<MonotonicClock>();
-  wire_ = std::make_unique<TapWire>(&taps_, options.tap_gso);
+  wire_ = std::make_unique<TapWire>(&taps_, tap_gso_);
   plane_ = std::make_unique<DataPlane>(options_.plane, clock_.get(), fabric_.get(), wal_.get(),
                                        recovered_, options.vm ? &rings_ : nullptr, wire_.get());
   if (verbs_ != nullptr) {
@@ -122,13 +122,15 @@ Status Reactor::Open(const ReactorOptions& options) {
 
 // Where the network is, and where the guest will be.
 Status Reactor::OpenCards() {
+  // An adopted QEMU keeps its taps. Release 0.4.0 opens those of a `vm.qemu` without a header.
+  tap_gso_ = !options_.builtin && std::ranges::none_of(options_.open_taps, LacksGsoHeader);
   for (const std::string& name : options_.taps) {
     const size_t card = taps_.size();
     UniqueFd& tap = taps_.emplace_back();
     if (card < options_.open_taps.size())
       tap.Reset(fcntl(options_.open_taps[card], F_DUPFD_CLOEXEC, 0));
-    if (!tap.valid() || !AttachTap(tap.get(), name, options_.tap_gso).ok()) {
-      if (Status s = OpenTap(name, options_.tap_gso, &tap); !s.ok()) return s;
+    if (!tap.valid() || !AttachTap(tap.get(), name, tap_gso_).ok()) {
+      if (Status s = OpenTap(name, tap_gso_, &tap); !s.ok()) return s;
     }
     if (Status s = RaiseMtu(name, options_.mtu); !s.ok()) return s;
   }
@@ -150,7 +152,7 @@ int Reactor::RestoreTaps() {
     const std::string& name = options_.taps[card];
     // Otherwise a daemon that may make taps would make one that ends with it.
     if (!TapNameOf(taps_[card].get()).empty() || if_nametoindex(name.c_str()) == 0) continue;
-    if (AttachTap(taps_[card].get(), name, options_.tap_gso).ok()) ++restored;
+    if (AttachTap(taps_[card].get(), name, tap_gso_).ok()) ++restored;
   }
   return restored;
 }

@@ -51,7 +51,6 @@ struct ReactorOptions {
   // for PlaneOptions::flow_record; -1: none.
   std::vector<int> open_taps;
   int flow_record = -1;
-  bool tap_gso = false;  // not with `builtin`
   int mtu = 0;           // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
   StagingSize staging;
@@ -85,6 +84,7 @@ class Reactor {
     return mixed_ == nullptr ? "" : mixed_->TcpDescriptor();
   }
   [[nodiscard]] const std::vector<UniqueFd>& taps() const { return taps_; }
+  bool tap_gso_ = false;  // they have a virtio-net header
 
   Status Start(Notify notify);
   void Stop();  // idempotent; the log is drained and everything closed

@@ -12,7 +12,7 @@ export function backupsLines({ backups, release }: ReplicaStatus): string[] {
     const size = Math.round(stream.bytes / stream.epochs / 1024);
     parts.push(`${stream.epochs} checkpoints, mean pause ${pause} ms, mean size ${size} KiB`);
   }
-  if (mode === 'active' && repairs !== undefined && repairs.count > 0) {
+  if (mode === 'active' && repairs.count > 0) {
     const wait = ((repairs.reportMs + repairs.captureMs + repairs.sendMs) / repairs.count).toFixed(1);
     const size = Math.round(repairs.bytes / repairs.count / 1024);
     parts.push(`${repairs.count} repairs, mean time ${wait} ms, mean size ${size} KiB`);

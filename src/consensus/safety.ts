@@ -164,7 +164,7 @@ export function decodeSafetyEntry(value: unknown, durability: Durability): Safet
   };
 }
 
-/** Plain numbers, for messages and storage. While `version` is 0, every protocol version can decode them. */
+/** Plain numbers, for messages and storage. While `version` is 0, the durability is omitted. */
 export function encodeSafetyState({ count, inForce, next, version }: SafetyState): number[] {
   const times = [...numbersOf(inForce), ...(next === null ? [] : numbersOf(next))];
   return [count, ...times, ...(version === 0 ? [] : [version, codeOf(inForce), codeOf(next ?? inForce)])];

@@ -25,7 +25,7 @@ export interface InSyncEntry {
 }
 
 const entryBytes = 8;
-/** The flag `bootable` is encoded in `count`, which older members compare for equality only. */
+/** The flag `bootable` is encoded in `count`. */
 const bootableBit = 2 ** 30;
 
 export function encodeInSync({ members, count, bootable }: InSyncEntry): Uint8Array {

@@ -343,7 +343,7 @@ export const hostRequests = {
   installed: {
     description: 'Report the installed release.',
     params: ofReplica,
-    result: returns<Build>('`{version, formats, qemuVersion}`'),
+    result: returns<Build>('`{version, formats, qemuVersion, hasOlderGuest}`'),
     refusal,
   },
   survey: {

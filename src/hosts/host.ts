@@ -64,6 +64,8 @@ export interface Build {
   readonly formats: Formats;
   /** As in the replica's status. */
   readonly qemuVersion?: string | null;
+  /** The replica's guest runs on a QEMU that is too old for this build. */
+  readonly hasOlderGuest?: boolean;
 }
 
 /** What `falcon doctor` and rehearsals ask. None of it changes the host. */

@@ -13,6 +13,7 @@ import { DiskPulse } from '../adapters/disks/disk-pulse.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';
 import { hostFacts, type HostFacts } from '../adapters/host-facts.js';
+import { isOlderProcess } from '../adapters/qemu/qemu-release.js';
 import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
 import { refuseElsewhere } from '../api/host/claim.js';
@@ -48,11 +49,13 @@ import { storedRecord } from '../api/directory/stored-record.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf, timeoutOf } from '../api/config/timeouts.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
+import { guestIdentity } from '../api/host/guest-identity.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.js';
 import type { Finding } from '../lib/finding.js';
 import { formats, version } from '../lib/formats.js';
+import { findQemu } from '../lib/guest-processes.js';
 import { readJournal } from '../lib/journal-file.js';
 import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
 import { addressesOf } from '../paths/pairs.js';
@@ -340,7 +343,8 @@ export class LocalHost implements Host {
 
   installed(): Promise<Build> {
     const qemuVersion = this.node.vm ? installedQemuVersion(this.place.config.vm) : null;
-    return Promise.resolve({ version, formats, qemuVersion });
+    const hasOlderGuest = findQemu(guestIdentity(this.place, this.node.name)).some(isOlderProcess);
+    return Promise.resolve({ version, formats, qemuVersion, hasOlderGuest });
   }
 
   private get adminSocket(): string {

@@ -20,7 +20,7 @@ export function environmentFileOf(cluster: string): string {
 }
 
 /**
- * systemd reads this, and so do the package's preinst and prerm, which expect the directory last. Those of 0.3.0 source it.
+ * systemd reads this, and so do the package's preinst and prerm, which expect the directory last.
  * Within double quotes, systemd and the shell have the same four escapes.
  */
 export function environmentText(node: string, directory: string): string {

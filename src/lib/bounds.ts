@@ -437,7 +437,6 @@ export const defaultBounds = {
    * member has not applied it in time.
    */
   safetyRetryMs: 100,
-  safetyAsks: 10,
   safetyChangeMs: 10_000,
   safetyToldMs: 2_000,
   /** How long a planned transfer that its primary has aborted waits to learn the next primary. */

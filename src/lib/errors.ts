@@ -189,9 +189,9 @@ export const errorTable = {
   QEMU_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU did not start' },
   QEMU_LOST: { severity: 'error', exit: x.failure, text: 'QEMU ended' },
   QEMU_OUTDATED: {
-    severity: 'warning',
+    severity: 'error',
     exit: x.failure,
-    text: 'the configured QEMU is of an earlier release',
+    text: 'the configured QEMU is too old',
   },
   QEMU_UNCONFINED: { severity: 'warning', exit: x.failure, text: 'QEMU runs without Landlock' },
   VM_LINK: { severity: 'error', exit: x.failure, text: 'the link to QEMU failed' },

@@ -11,9 +11,7 @@ export const guestAddressSchema = z.object({
 
 export const guestUsageSchema = z.object({
   at: z.string().describe("When it was sampled: ISO 8601, by the primary's clock."),
-  uptimeMs: count
-    .nullable()
-    .describe("By the guest's own clock, so it survives failovers. null with an older QEMU."),
+  uptimeMs: count.describe("By the guest's own clock, so it survives failovers."),
   cpuMs: count.describe('The time of all vCPUs. Like the counters below, it counts on this host only.'),
   disks: z
     .array(z.object({ name: z.string(), readBytes: count, writtenBytes: count, reads: count, writes: count }))

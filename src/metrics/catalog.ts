@@ -183,7 +183,7 @@ const checkpoints: readonly Metric[] = [
   counter(
     'falcon_repairs_total',
     'Repairs of active backups. Primary only.',
-    ({ status }) => status.backups?.repairs?.count,
+    ({ status }) => status.backups?.repairs.count,
   ),
   counter('falcon_resyncs_total', 'Resyncs from this replica.', ({ totals }) =>
     totals.sessions.flatMap(({ reason, completed, aborted }) =>
@@ -258,7 +258,7 @@ const schedule: readonly Metric[] = [
 
 const guest: readonly Metric[] = [
   gauge('falcon_guest_uptime_seconds', "The guest's uptime, which survives failovers.", ({ status }) =>
-    status.usage?.uptimeMs == null ? null : status.usage.uptimeMs / 1000,
+    status.usage == null ? null : status.usage.uptimeMs / 1000,
   ),
   counter(
     'falcon_guest_cpu_seconds_total',

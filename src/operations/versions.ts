@@ -25,6 +25,11 @@ export function refuseStranger(
   replicas: readonly ReplicaStatus[],
   builds: ReadonlyMap<string, Build>,
 ): void {
+  if (build.hasOlderGuest === true)
+    throw new FalconError(
+      'VERSION_MISMATCH',
+      `the guest of ${node} runs on a QEMU of a release before 0.4.0. Install 0.4.0, rebuild vm.qemu if it is set, and run falcon restart with that first`,
+    );
   const { protocol, storage } = build.formats;
   const others = replicas.filter((other) => other.node !== node);
   for (const { node: name, version, formats } of others) {

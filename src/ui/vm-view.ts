@@ -9,7 +9,6 @@ import { hostTolerance } from '../operations/observe/host-tolerance.js';
 import { shownPaths } from '../operations/observe/path-text.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { leaderOf } from '../operations/observe/survival.js';
-import { progressOf } from '../operations/observe/wait-reasons.js';
 import { answered, primaryOf } from '../operations/replicas.js';
 import { outageUnder, outageWithoutPrimary } from './outage.js';
 import type { ActionView, GuestView, HostView, VmView } from './schemas.js';
@@ -125,7 +124,7 @@ function hostView(
 
 function resyncOf(node: string, rows: readonly StatusRow[]): HostView['resync'] {
   const active = primaryOf(rows)?.sync.active ?? null;
-  const progress = active?.peer === node ? progressOf(active) : null;
+  const progress = active?.peer === node ? (active.progress ?? null) : null;
   return (
     progress && { bytes: progress.bytes, ofBytes: progress.ofBytes, leftMs: Math.round(progress.leftMs) }
   );

@@ -179,7 +179,7 @@ struct Session {
   }
 
   bool has_disk = false;
-  size_t piece_bytes = 0;  // 0: the peer is of an older release
+  size_t piece_bytes = 0;  // 0: the default, and sets as bitmaps
   falcon::DiskImage source_disk, target_disk;
   std::string directory;
   GuestMemory source_ram, target_ram;

@@ -1,14 +1,17 @@
 // The adapter that falcond uses: real QEMUs on real rings, one that boots and one that is filled from it.
-import { execFileSync } from 'node:child_process';
-import { closeSync, openSync, readFileSync, statSync, writeSync } from 'node:fs';
+import { execFileSync, spawn } from 'node:child_process';
+import { closeSync, openSync, readFileSync, statSync, symlinkSync, writeFileSync, writeSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 
 import t from 'tap';
 
 import { guestUser } from '../../src/adapters/qemu/guest-user.js';
+import { isOlderProcess } from '../../src/adapters/qemu/qemu-release.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';
 import { Host, READY_MS } from './host.js';
-import { cannotRun } from './lab.js';
+import { cannotRun, qemuBinary } from './lab.js';
 import { until } from './lines.js';
 import { copyPages, differingPages } from './pages.js';
 
@@ -135,5 +138,24 @@ void t.test('a QEMU that ends before it can be filled', { skip }, async (t) => {
   t.match(said, /^QEMU_FAILED .*; see .*qemu\.log$/);
   t.same(host.happened, ['empty'], 'only the caller is told');
   t.same(host.memories(), []);
+  t.equal(host.guest.pid, null);
+});
+
+void t.test('a QEMU of a release before 0.4.0 is recognised, and starts no guest', { skip }, async (t) => {
+  const binary = join(temporaryDirectory(t), 'qemu-system-x86_64');
+  const older = readFileSync(qemuBinary(), 'latin1').replaceAll('clock-ns\0', 'clock-xx\0');
+  writeFileSync(binary, older, { encoding: 'latin1', mode: 0o755 });
+  symlinkSync(join(dirname(qemuBinary()), 'share'), join(dirname(binary), 'share'));
+  for (const [path, isOlder] of [
+    [qemuBinary(), false],
+    [binary, true],
+  ] as const) {
+    const qemu = spawn(path, ['-machine', 'none', '-display', 'none'], { stdio: 'ignore' });
+    t.equal(isOlderProcess({ pid: qemu.pid! }), isOlder);
+    qemu.kill();
+  }
+  const host = new Host(t, { binary, isConfined: false, user: null });
+  t.match(await refusal(host.guest.start(host)), /^QEMU_OUTDATED .* before 0\.4\.0$/);
+  t.match(await refusal(host.guest.prepare(host)), /^QEMU_FAILED .* before 0\.4\.0/);
   t.equal(host.guest.pid, null);
 });

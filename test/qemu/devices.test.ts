@@ -233,16 +233,15 @@ void t.test('a Cirrus blit that is under way ends in another QEMU', { skip }, as
   t.same([await read(0), await read(4), await read(16), await read(20)], [1, 2, 3, 4]);
 });
 
-void t.test('a state of 0.2.0 lacks the write cache, so the disk writes through', { skip }, async (t) => {
+void t.test('a disk writes through if the state lacks its write cache', { skip }, async (t) => {
   const rig = await startAhci(t);
   const path = join(temporaryDirectory(t), 'state');
   await rig.machine.execute('stop');
   await rig.machine.execute('falcon-save-state', { path });
   const state = parseState(readFileSync(path));
-  writeFileSync(
-    path,
-    composeState({ ...state, devices: state.devices.subarray(0, state.devices.lastIndexOf('FMOR')) }),
-  );
+  const migrated = state.devices.subarray(0, state.devices.lastIndexOf('FMOR'));
+  const devices = Buffer.concat([migrated, Buffer.from('FMOR\0\0\0\0')]);
+  writeFileSync(path, composeState({ ...state, devices }));
   await rig.machine.execute('falcon-load-state', { path });
   await rig.machine.execute('cont');
   t.ok(await writesThrough(rig));

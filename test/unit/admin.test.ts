@@ -219,7 +219,7 @@ void t.test('parameters are checked before the handler runs, and unknown ones ar
   t.match(await talk(path, deep), /"code":"REQUEST_INVALID".*levels deep/);
 });
 
-void t.test('an error keeps its code, detail and node, and one of an older release its text', async (t) => {
+void t.test('an error keeps its code, detail and node, and one without a detail its text', async (t) => {
   const failure = new FalconError('SYNC_REFUSED', 'no guest', { node: 'h2' });
   const path = await serve(t, { handlers: { sync: () => Promise.reject(failure) } });
   const { code, detail, node, message } = failure;

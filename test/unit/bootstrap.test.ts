@@ -521,9 +521,9 @@ t.test("strangers' handshakes are limited in rate, and members' are not", async 
   const many = Array.from({ length: all.burst }, (_, index) => `127.0.1.${index + 1}`);
   t.equal(await answersTo(node.port, foreign, many), all.burst - each.burst, 'many addresses share a budget');
   t.equal(await answersTo(node.port, recorded, times(5, '127.0.0.2')), 1, "a member's tag counts once");
-  const older = await insider(node.port);
-  t.ok(older.writable, "an earlier release at a member's address has its own budget");
-  older.destroy();
+  const untagged = await insider(node.port);
+  t.ok(untagged.writable, "a member's address has its own budget");
+  untagged.destroy();
   t.equal(await answersTo(node.port, foreign, times(each.burst + 20, '127.0.0.1')), each.burst);
 
   const peer = await startNode(t, 1, ports);

@@ -155,7 +155,7 @@ void t.test('members are compared with the guest, not with the host that it has 
   t.equal(cpus.mismatch(1), null, 'a new host is judged afresh');
 });
 
-void t.test('a hello carries the CPU, and that of an older release has none', (t) => {
+void t.test('a hello carries the CPU', (t) => {
   const sender = { cluster: 'c', node: 1, name: 'h2', fabric: 'tcp', incarnation: 1 };
   const rest = {
     nonce: new Uint8Array(nonceBytes),
@@ -168,7 +168,6 @@ void t.test('a hello carries the CPU, and that of an older release has none', (t
   t.has(parseHello(bytes), { cpu: intel });
   const fields = unpack(bytes) as unknown[];
   const about = (unpack(fields[5] as Uint8Array) as unknown[]).slice(0, 5);
-  t.has(parseHello(pack(fields.with(5, pack(about)))), { name: 'h2', cpu: null });
   t.equal(parseHello(pack(fields.with(5, pack([...about, { vendor: 7 }])))), null);
   t.end();
 });

@@ -120,7 +120,7 @@ void t.test('bytes that anybody made up', (t) => {
   t.end();
 });
 
-void t.test('the state that migration omits belongs to no device of an earlier release', (t) => {
+void t.test('the state that migration omits belongs to no device', (t) => {
   const stream = streamOf(devices);
   const omitted = Buffer.concat([stream, Buffer.from('FMOR\0\0\0\0'), stream.subarray(-6)]);
   t.same(compareDeviceStates(stateOf(devices), stateOf(devices, { devices: omitted })).differing, []);

@@ -74,9 +74,27 @@ void t.test("the package's scripts take the directory as text, also from a file 
       t.same(run(preinst!, 'upgrade').slice(0, 2), [directory, 'h1']);
       t.same(run(prerm!, 'remove'), ['down', directory, '--node', 'h1', '']);
     }
-    t.same(run('. run/shop.env; falcon "$FALCON_DIR"'), [directory, ''], 'the scripts of 0.3.0 source it');
   }
   t.same(readdirSync(folder).sort(), ['falcon', 'run'], 'no command has run');
+});
+
+void t.test('the package refuses a guest on a QEMU from before 0.4.0', async (t) => {
+  const folder = temporaryDirectory(t);
+  shell(folder, 'mkdir -p proc/7');
+  writeFileSync(join(folder, 'proc/7/cmdline'), 'qemu\0-netdev\0tap,fd=3,falcon=/run/vm.sock\0');
+  const preinst = readFileSync(join(repositoryRoot, 'cluster/package/files/preinst'), 'utf8')
+    .replace('/usr/lib/falcon/cluster/accepts ]', '/bin/sh ]')
+    .replaceAll(/\/(run|proc)\//g, '$1/');
+  const upgrade = (unit: string, keys: string) => {
+    writeFileSync(join(folder, 'proc/7/cgroup'), `0::/system.slice/${unit}\n`);
+    writeFileSync(join(folder, 'proc/7/exe'), `\x7fELF\0vm-clock-nsec\0${keys}`);
+    return spawnSync('sh', ['-c', preinst, 'sh', 'upgrade'], { cwd: folder, encoding: 'utf8' });
+  };
+  const refused = upgrade('falcond@shop.service', '');
+  t.equal(refused.status, 1);
+  t.match(refused.stderr, /process 7 runs on a QEMU of a release before 0\.4\.0.* Upgrade to 0\.4\.0/);
+  t.equal(upgrade('falcond@shop.service', 'clock-ns\0').status, 0);
+  t.equal(upgrade('session-1.scope', '').status, 0, "another user's QEMU keeps no package out");
 });
 
 void t.test("only a QEMU of Falcon's users keeps the package from being removed", async (t) => {

@@ -19,7 +19,7 @@ const good: HostFacts = {
   ...{ bridges: { br0: 1500 }, version: '1.0.0', timeMs: 0 },
   ...{ nodeNeeded: 20, dropsInvalid: false, picksUpConnections: true, stpDelays: {}, addresses: {} },
   ...{ qemu: null, numa: { nodes: 1, balancing: false }, unconfined: null, systemSwtpm: false },
-  confinement: { selinuxEnforces: false, apparmorProfiles: [], firewalldPorts: null },
+  confinement: { selinuxEnforces: false, apparmorProfiles: [] },
 };
 const config = (fabric: string, vm: object = {}): ReturnType<typeof parseConfig> =>
   parseConfig({
@@ -39,14 +39,12 @@ t.test('what is missing, and how much that matters', (t) => {
   t.same(troubles({ node: '26.0.0', nodeNeeded: 26 }), []);
   t.same(troubles({ timeMs: Date.parse('2026-04-29') }), []);
   t.same(troubles({ timeMs: Date.parse('2026-05-02') }), ['warning Node'], 'past its end of life');
-  const confinement = { selinuxEnforces: false, apparmorProfiles: [], firewalldPorts: null };
+  const confinement = { selinuxEnforces: false, apparmorProfiles: [] };
   const confined = (changes: object): string[] => troubles({ confinement: { ...confinement, ...changes } });
   t.same(confined({}), []);
-  t.same(confined({ selinuxEnforces: true }), ['warning SELinux']);
+  t.same(confined({ selinuxEnforces: true, selinux: { daemon: null, launcher: null } }), ['warning SELinux']);
   t.same(confined({ apparmorProfiles: ['swtpm'] }), [], 'the VM has no TPM');
   t.same(confined({ apparmorProfiles: ['/usr/bin/falcon'] }), ['warning AppArmor']);
-  t.same(confined({ firewalldPorts: ['22', '7400-7499'] }), []);
-  t.same(confined({ firewalldPorts: ['22'] }), ['warning firewalld']);
   t.same(troubles({ unconfined: null }), []);
   t.same(troubles({ unconfined: { cause: 'kernel', detail: 'no Landlock' } }), ['warning confinement']);
   t.same(troubles({ kvm: false, realtime: false }), ['warning KVM', 'warning realtime']);
@@ -96,7 +94,6 @@ t.test('firewalld counts only in the zone that replication arrives in', (t) => {
     const confinement = {
       selinuxEnforces: false,
       apparmorProfiles: [],
-      firewalldPorts: ['1-65535'],
       firewalldZones,
     };
     const node = address === null ? null : { ...config('tcp').nodes[0]!, address };
@@ -122,7 +119,6 @@ t.test("SELinux: the daemon's domain is reported", (t) => {
       selinuxEnforces,
       selinux: { daemon, launcher },
       apparmorProfiles: [],
-      firewalldPorts: null,
     };
     return findingsOf({ ...good, confinement }, null).find(({ what }) => what === 'SELinux');
   };

@@ -5,8 +5,10 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { installedQemuVersion, newerQemuVersion } from '../../src/adapters/qemu/qemu-version.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { parseConfig } from '../../src/api/config/config.js';
-import { isOutdated } from '../../src/operations/versions.js';
+import { formats, version } from '../../src/lib/formats.js';
+import { isOutdated, refuseStranger } from '../../src/operations/versions.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const [old, fixed] = ['7.2+dfsg-7+deb12u9', '7.2+dfsg-7+deb12u10'];
@@ -46,4 +48,12 @@ t.test('a replica is outdated by Falcon or by QEMU', (t) => {
   t.ok(isOutdated(running, { ...running, version: '0.2.0' }));
   t.notOk(isOutdated({ version: '0.1.0' }, { version: '0.1.0', qemuVersion: null }), 'neither names a QEMU');
   t.end();
+});
+
+void t.test('no replica is restarted under a guest on a QEMU from before 0.4.0', async (t) => {
+  const replica = { node: 'h1', formats } as ReplicaStatus;
+  const restart = (hasOlderGuest: boolean) => () =>
+    refuseStranger(replica, { version, formats, hasOlderGuest }, [replica], new Map());
+  t.throws(restart(true), { code: 'VERSION_MISMATCH', detail: /the guest of h1 .* Install 0\.4\.0/ });
+  t.doesNotThrow(restart(false));
 });

@@ -116,7 +116,7 @@ function apiPage(): string {
       '{"id": 1, "error": {"code": "NOT_PRIMARY", "message": "...", "detail": "..."}}',
     ]),
     'An error has a [code](errors.md), the whole `message` and its `detail`. `path` names a wrong parameter, and `node` the member concerned, where they apply. ' +
-      'Older releases send only `code` and `message`, and reply to newer requests with `METHOD_UNKNOWN`. ' +
+      'A daemon that lacks a request replies with `METHOD_UNKNOWN`. ' +
       `Unknown parameters are ignored. A line has at most ${bounds.adminLineMaxBytes} bytes and ${bounds.jsonDepthMax} levels of nesting.`,
     '## Admin requests',
     ...requestSections(adminRequests, ''),

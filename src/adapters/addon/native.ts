@@ -204,8 +204,6 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly openTaps?: readonly number[];
   /** A file for the connections that need this process (native/vm/flows/state/flow_record.h). It is empty, or the last daemon's. */
   readonly flowRecord?: number;
-  /** The taps have a virtio-net header, so that one write can carry many segments. Not with `builtin`. */
-  readonly tapGso?: boolean;
   /** The minimum MTU of the taps, in bytes; 0: unchanged. */
   readonly mtu: number;
   /** The page budget of one checkpoint. */

@@ -2,10 +2,8 @@
  * QEMU's copy-before-write filter between a guest and its disk: it sends each cluster to an NBD server before the guest first
  * overwrites it. If that fails, the guest's write succeeds all the same (`break-snapshot`). See docs/internals/backup-snapshot.md.
  */
-import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import { waitUntil } from '../../lib/time.js';
 import type { QmpClient } from '../qemu/qmp.js';
 
 export interface Range {
@@ -25,8 +23,6 @@ const accessPrefix = 'falcon-access-';
 const writesPrefix = 'falcon-writes-';
 /** Beside the filter: its bitmap has the clusters that were copied. */
 const undoPrefix = 'falcon-undo-';
-/** Earlier releases gave this prefix to their block jobs and target nodes. */
-const targetPrefix = 'falcon-backup-';
 /** QEMU takes less than 2 GiB in a request. */
 const releaseMaxBytes = 2047 * mebibyte;
 
@@ -159,34 +155,18 @@ function bitmapCounts(nodes: readonly BlockNode[], name: string): number[] {
 
 /** Removes whatever any backup has added to this QEMU. `names`: of the VM's disks, in their order. */
 export async function removeFilters(monitor: Monitor, names: readonly string[]): Promise<void> {
-  await cancelJobs(monitor);
-  await deleteNodes(monitor, [accessPrefix]);
+  await deleteNodes(monitor, accessPrefix);
   for (const { qdev, inserted } of (await monitor.execute('query-block')) as readonly BlockDevice[]) {
     const disk = names.find((_name, index) => inserted?.['node-name'] === `${filterPrefix}${index}`);
     if (disk !== undefined) await setDrive(monitor, qdev, disk);
   }
-  await deleteNodes(monitor, [filterPrefix, targetPrefix]);
+  await deleteNodes(monitor, filterPrefix);
 }
 
-async function deleteNodes(monitor: Monitor, prefixes: readonly string[]): Promise<void> {
+async function deleteNodes(monitor: Monitor, prefix: string): Promise<void> {
   for (const { 'node-name': node } of await blockNodes(monitor)) {
-    if (prefixes.some((prefix) => node.startsWith(prefix)))
-      await monitor.execute('blockdev-del', { 'node-name': node });
+    if (node.startsWith(prefix)) await monitor.execute('blockdev-del', { 'node-name': node });
   }
-}
-
-async function cancelJobs(monitor: Monitor): Promise<void> {
-  const gone = async (): Promise<boolean> => {
-    const all = (await monitor.execute('query-block-jobs')) as readonly { device: string }[];
-    const jobs = all.filter(({ device }) => device.startsWith(targetPrefix));
-    // A job may end by itself in between.
-    await Promise.allSettled(
-      jobs.map(({ device }) => monitor.execute('block-job-cancel', { device, force: true })),
-    );
-    return jobs.length === 0;
-  };
-  if (!(await waitUntil(gone, { timeoutMs: bounds.backupServerMs, everyMs: bounds.pollMs })))
-    throw new FalconError('BACKUP_FAILED', 'the block job of an earlier backup does not stop');
 }
 
 function setDrive(monitor: Monitor, device: string, node: string): Promise<unknown> {

@@ -4,7 +4,7 @@
  * The disks are sent as they are read, then the snapshot's undo clusters, which roll them back to one instant. A marker comes
  * first, since a login shell may print something, and the SHA-256 of all frames comes last.
  *
- * Over a link, and from protocol 14 on, data travels as deltas (page-delta.ts): the sender asks for the digests of each chunk some
+ * Over a link, data travels as deltas (page-delta.ts): the sender asks for the digests of each chunk some
  * chunks ahead, and gets them by a second channel.
  */
 import { createHash } from 'node:crypto';
@@ -32,7 +32,6 @@ const chunkBytes = mebibyte;
 const deltaMaxBytes = 2 * chunkBytes;
 const zeros = Buffer.alloc(chunkBytes);
 
-/** Releases before protocol 12 send the first two alone. */
 const headSchema = z.object({
   description: z.unknown(),
   /** Of the files. */

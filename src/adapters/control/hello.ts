@@ -62,7 +62,6 @@ export interface Hello {
   readonly shape?: ShapeOffer | null;
   /** Absent or null: it has never changed. */
   readonly membership?: Membership | null;
-  /** Absent before protocol 13. */
   readonly route?: RouteOffer;
 }
 
@@ -132,8 +131,8 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
     hello.standing,
     hello.cpu ?? null,
     hello.shape ?? null,
-    ...(hello.membership || hello.route ? [hello.membership ?? null] : []),
-    ...(hello.route ? [hello.route] : []),
+    hello.membership ?? null,
+    hello.route ?? null,
   ]);
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }

@@ -91,7 +91,7 @@ export class Strangers {
     if (stranger !== undefined) stranger.refused = true;
   }
 
-  /** Members of earlier releases send no evidence for TLS, so strangers elsewhere must not use up their budget. */
+  /** A member's evidence is unknown while the secret changes, so strangers elsewhere must not use up its budget. */
   private charge({ address, rank }: Stranger): boolean {
     const isShared = rank === ranks.unknown;
     if (isShared && this.shared.waitMs > 0) return false;

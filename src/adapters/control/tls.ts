@@ -41,7 +41,7 @@ function codeOf(nonce: string, secret: Uint8Array): string {
   return createHmac('sha256', secret).update(`member-tag:${nonce}`).digest('hex').slice(0, 24);
 }
 
-/** The server name in a member's ClientHello: a nonce and its HMAC by the secret. Earlier releases ignore it. */
+/** The server name in a member's ClientHello: a nonce and its HMAC by the secret. */
 function memberTag(secret: Uint8Array): string {
   const nonce = randomBytes(12).toString('hex');
   return `${nonce}.${codeOf(nonce, secret)}.invalid`;

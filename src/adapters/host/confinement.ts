@@ -22,14 +22,14 @@ export interface SelinuxLabels {
 
 export interface Confinement {
   readonly selinuxEnforces: boolean;
-  /** Absent: SELinux is disabled, or the host has an older release. */
+  /** Absent: SELinux is disabled. */
   readonly selinux?: SelinuxLabels;
   /** The names of the AppArmor profiles that are enforced. */
   readonly apparmorProfiles: readonly string[];
-  /** The TCP ports that any of firewalld's zones opens. null: it does not run. Older releases know only this. */
-  readonly firewalldPorts: readonly string[] | null;
-  /** The active ones. */
+  /** The active zones. Absent: firewalld does not run. */
   readonly firewalldZones?: readonly FirewallZone[];
+  /** The TCP ports that any of them opens. Only `doctor` of release 0.4.0 reads it. */
+  readonly firewalldPorts?: readonly string[] | null;
 }
 
 export const daemonLauncher = '/usr/libexec/falcon/falcond';

@@ -16,7 +16,7 @@ export type GuestCounters = Omit<GuestUsage, 'at' | 'addresses'>;
 /** USER_HZ is 100 on x86. */
 const msPerTick = 10;
 
-const clockSchema = z.object({ 'clock-ns': z.number().optional() });
+const clockSchema = z.object({ 'clock-ns': z.number() });
 const vcpusSchema = z.array(z.object({ 'thread-id': z.int() }));
 const nodeSchema = z.object({
   'node-name': z.string().optional(),
@@ -47,7 +47,7 @@ export async function readCounters(guest: CountedGuest, proc = '/proc'): Promise
   // Emulated vCPUs may share a thread.
   const threads = new Set(vcpusSchema.parse(vcpus).map((vcpu) => vcpu['thread-id']));
   return {
-    uptimeMs: clockNs === undefined ? null : Math.round(clockNs / 1e6),
+    uptimeMs: Math.round(clockNs / 1e6),
     cpuMs: [...threads].reduce((sum, id) => sum + cpuMsOf(`${proc}/${guest.pid}/task/${id}/stat`), 0),
     disks: diskCounters(guest.disks, drivesSchema.parse(drives)),
     nics: nicCounters(guest.taps, readTrimmed(`${proc}/self/net/dev`) ?? ''),

@@ -1,12 +1,11 @@
 /** Gives QEMU the write-intent files of its disks (native/vm/rings/intent_layout.h). */
 import { closeSync, openSync, rmSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import { errnoOf } from '../../lib/errors.js';
 import { syncDirectory } from '../../lib/forced-file.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
-import { isUnknownCommand, type QmpClient } from './qmp.js';
+import type { QmpClient } from './qmp.js';
 
 /**
  * For QEMU to inherit, since its user may open no file. If one cannot be opened, it is removed and QEMU gets
@@ -27,22 +26,16 @@ export function openIntents(intents: IntentFiles | undefined): number[] {
   }
 }
 
-/** QEMU has the files of these block nodes from `firstFd` on. Errors: QMP_FAILED, those of the file system. */
+/** QEMU has the files of these block nodes from `firstFd` on. Errors: QMP_FAILED. */
 export async function recordIntents(
   qmp: QmpClient,
   nodes: readonly string[],
   firstFd: number,
-  { paths, termMs }: IntentFiles,
+  { termMs }: IntentFiles,
 ): Promise<void> {
-  try {
-    await Promise.all(
-      nodes.map((node, at) =>
-        qmp.execute('falcon-write-intents', { node, fd: firstFd + at, 'term-ms': termMs }),
-      ),
-    );
-  } catch (error) {
-    if (!isUnknownCommand(error)) throw error;
-    // `vm.qemu` names the build of an earlier release.
-    for (const path of paths) await writeFile(path, '', { flush: true });
-  }
+  await Promise.all(
+    nodes.map((node, at) =>
+      qmp.execute('falcon-write-intents', { node, fd: firstFd + at, 'term-ms': termMs }),
+    ),
+  );
 }

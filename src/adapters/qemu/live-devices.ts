@@ -78,11 +78,9 @@ export class LiveDevices implements GuestDevices {
     return { hardware: hardware && { ...hardware, cdroms }, rescue };
   }
 
-  /** Called for the guest that the last daemon has left. That of an earlier release has the configured images. */
+  /** Called for the guest that the last daemon has left. */
   inherit(machine: Machine): void {
-    const { devices = this.next } = machine.note;
-    machine.record({ devices });
-    const settled = devices.drives.filter(({ image }) => image !== changing);
+    const settled = machine.note.devices.drives.filter(({ image }) => image !== changing);
     this.next = { ...this.next, drives: withImages(this.next.drives, settled) };
   }
 
@@ -147,14 +145,6 @@ export class LiveDevices implements GuestDevices {
       if (!children.some(({ name }) => name === frontend['id']))
         await machine.qmp.execute('device_add', frontend);
     if (this.running() === machine) machine.record({ devices: { ...this.state, unplugged: [] } });
-  }
-
-  /** Whether the running QEMU can get devices, if there is one. Errors: QMP_FAILED. */
-  async canPlug(): Promise<boolean> {
-    const machine = this.running();
-    if (machine === null) return true;
-    const answer = (await machine.qmp.execute('query-falcon')) as { readonly 'hot-plug'?: unknown };
-    return machine.outlivesDaemon && answer['hot-plug'] === true;
   }
 
   /** Whether the guest has given a hot-plugged device its addresses; null: that cannot be seen. Errors: QMP_FAILED. */

@@ -36,7 +36,7 @@ import {
   watchOrphan,
 } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
-import { isUnknownCommand, QmpClient } from './qmp.js';
+import { QmpClient } from './qmp.js';
 import { ramDescriptor } from './ram-file.js';
 import { SharedFile } from './shared-file.js';
 
@@ -209,15 +209,10 @@ export class Machine {
     this.record({});
   }
 
-  /** Returns false if this QEMU cannot: `vm.qemu` may name the build of an earlier release. */
-  async outliveDaemon(cards: number): Promise<boolean> {
-    try {
-      await this.qmp.execute('falcon-keep-descriptors', keptDescriptors(cards));
-      this.outlivesDaemon = true;
-    } catch (error) {
-      if (!isUnknownCommand(error)) throw error;
-    }
-    return this.outlivesDaemon;
+  /** Errors: QMP_FAILED. */
+  async outliveDaemon(cards: number): Promise<void> {
+    await this.qmp.execute('falcon-keep-descriptors', keptDescriptors(cards));
+    this.outlivesDaemon = true;
   }
 
   async end(): Promise<void> {

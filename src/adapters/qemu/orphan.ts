@@ -34,17 +34,14 @@ const noteSchema = z.object({
   diskBytes: z.array(z.int()),
   /** Indexes of the disks whose places are larger. */
   limited: z.array(z.int()),
-  /** Absent: an earlier release has started it. */
-  devices: z
-    .object({
-      drives: z.array(z.object({ name: z.string(), image: z.string().nullable() })).readonly(),
-      rescue: z.string().nullable(),
-      unplugged: z.array(z.string().regex(/^(disk|nic)\d$/)).readonly(),
-    })
-    .optional(),
+  devices: z.object({
+    drives: z.array(z.object({ name: z.string(), image: z.string().nullable() })).readonly(),
+    rescue: z.string().nullable(),
+    unplugged: z.array(z.string().regex(/^(disk|nic)\d$/)).readonly(),
+  }),
   qemuVersion: z.string().nullable(),
   mark: markSchema.nullable(),
-  /** The mark, while a migration may move the guest elsewhere. 0.3.0 would resume a guest with `mark`. */
+  /** The mark, while a migration may move the guest elsewhere. */
   migratingMark: markSchema.nullable().optional(),
 });
 export type GuestNote = z.infer<typeof noteSchema>;
@@ -110,7 +107,7 @@ export async function takeOrphan(place: OrphanPlace, limitMs: number): Promise<O
     return orphanOf(received, place);
   } catch (error) {
     for (const fd of received) closeSync(fd);
-    // A QEMU that cannot outlive its daemon is exiting.
+    // A QEMU that has not kept its descriptors yet is exiting.
     const hasExited = await waitUntil(isGone, { timeoutMs: limitMs, everyMs: bounds.orphanLookMs });
     return hasExited ? null : { why: `its QEMU hands nothing over: ${messageOf(error)}` };
   }

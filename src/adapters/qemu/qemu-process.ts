@@ -69,7 +69,7 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly warn: Warn;
 }
 
-/** What the descriptors of the child are. An adopted one has an earlier release's, so the files keep their numbers. */
+/** What the descriptors of the child are. An adopted one may be the previous release's, so the files keep their numbers. */
 export const childFd = { console: 3, monitor: 4, ready: 5, listener: 6, kept: 7 } as const;
 
 export function keptFd(name: keyof KeptFds): number {

@@ -15,6 +15,7 @@ import { Serial } from '../../lib/serial.js';
 import { sleep } from '../../lib/time.js';
 import type { AdoptionOutcome, GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
 import { growImage, sizeOf } from '../disks/disk-files.js';
+import { isOlderAnswer } from './qemu-release.js';
 import { DiskRetry } from './disk-retry.js';
 import type { GuestChannel } from './guest-channel.js';
 import { GuestMemories } from './guest-memory.js';
@@ -27,7 +28,6 @@ import { escaped } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
 import { keptFd, type QemuOptions } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
-import { isUnknownCommand } from './qmp.js';
 import {
   adoptRamFile,
   forgetRamFile,
@@ -50,8 +50,6 @@ interface Run {
   readyTimer: NodeJS.Timeout | null;
   /** Its exit is reported to the engine. Until then, it fails the call that prepares it. */
   announced: boolean;
-  /** Its QEMU can write the dirty log as runs. */
-  dirtyRuns: boolean;
   /** Why it ended before it was announced. */
   ended: string | null;
   /** It is an orphan that has not been resumed. */
@@ -196,6 +194,7 @@ export class QemuGuest implements GuestRunner {
         return this.receive(handover, callbacks, logDirty);
       const run = await this.launch(callbacks, logDirty ? ['-S'] : [], () => this.memories.make(true));
       run.announced = true;
+      await this.requireRelease(run);
       if (logDirty) {
         await this.dirtyStart();
         await this.execute('cont');
@@ -214,6 +213,7 @@ export class QemuGuest implements GuestRunner {
     const run = await this.launch(callbacks, incoming, () => this.memories.make(true));
     const { qmp } = run.machine;
     run.announced = true;
+    await this.requireRelease(run);
     const runs = (): boolean => this.run === run;
     const resume = async (): Promise<void> => {
       if (!(await awaitArrival(handover, qmp, runs)))
@@ -269,6 +269,7 @@ export class QemuGuest implements GuestRunner {
   private async emptyMachine(run: Run, old: FileHandle | 'in-place' | null): Promise<void> {
     const { qmp, ramPath } = run.machine;
     try {
+      await this.requireRelease(run);
       const info = (await qmp.execute('query-falcon')) as { attached?: unknown; status?: unknown };
       if (info.attached !== true || info.status !== 'prelaunch')
         throw new FalconError(
@@ -316,20 +317,22 @@ export class QemuGuest implements GuestRunner {
       await this.memories.settled();
       throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });
     }
-    if (this.options.survival !== undefined) void this.outliveDaemon(machine);
+    // A QEMU that fails so early is reported by its end.
+    if (this.options.survival !== undefined)
+      machine.outliveDaemon(this.options.tapFds.length).catch(() => undefined);
     return this.watch(machine, callbacks);
+  }
+
+  /** A QEMU that does not answer is reported by its end. Errors: QEMU_OUTDATED. */
+  private async requireRelease({ machine }: Run): Promise<void> {
+    if (!isOlderAnswer(await machine.qmp.execute('query-falcon').catch(() => null))) return;
+    await this.end();
+    throw new FalconError('QEMU_OUTDATED', `${this.options.binary} is of a release before 0.4.0`);
   }
 
   private findVariables(): void {
     const { uefiVariables: path } = this.options;
     if (path !== undefined) this.variables = { path, bytes: sizeOf(path) };
-  }
-
-  private async outliveDaemon(machine: Machine): Promise<void> {
-    // A QEMU that fails so early is reported by its end.
-    if (await machine.outliveDaemon(this.options.tapFds.length).catch(() => true)) return;
-    const lacks = 'ends with its daemon, and a passive backup cannot test its checkpoints';
-    this.options.warn(`QEMU_OUTDATED: ${this.options.binary} is of an earlier release: its guest ${lacks}`);
   }
 
   private watch(machine: Machine, callbacks: GuestCallbacks): Run {
@@ -339,7 +342,6 @@ export class QemuGuest implements GuestRunner {
       diskRetry: new DiskRetry(() => this.resumeAfterDiskError(run)),
       readyTimer: null,
       announced: false,
-      dirtyRuns: false,
       ended: null,
       isBase: false,
     };
@@ -542,10 +544,8 @@ export class QemuGuest implements GuestRunner {
 
   async dirtyStart(): Promise<void> {
     const { run } = this;
-    const answer = await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
-    if (run === null) return;
-    run.dirtyRuns = (answer as { runs?: unknown }).runs === true;
-    await run.machine.recordsIntents;
+    await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
+    await run?.machine.recordsIntents;
   }
 
   async dirtyStop(): Promise<void> {
@@ -553,9 +553,8 @@ export class QemuGuest implements GuestRunner {
   }
 
   async dirtyCollect(path: string): Promise<{ readonly pages: number }> {
-    const { machine, dirtyRuns } = this.running;
-    const format = dirtyRuns ? { runs: true } : {};
-    const pages = await this.count('falcon-dirty-collect', keptFd('dirty'), 'pages', format);
+    const { machine } = this.running;
+    const pages = await this.count('falcon-dirty-collect', keptFd('dirty'), 'pages', { runs: true });
     machine.dirty.saveAs(path);
     return { pages };
   }
@@ -574,12 +573,7 @@ export class QemuGuest implements GuestRunner {
 
   async testState(path: string): Promise<void> {
     this.running.machine.state.loadFrom(path);
-    try {
-      await this.count('falcon-test-state', keptFd('state'), 'bytes');
-    } catch (error) {
-      // `vm.qemu` may name the build of an earlier release.
-      if (!isUnknownCommand(error)) throw error;
-    }
+    await this.count('falcon-test-state', keptFd('state'), 'bytes');
   }
 
   async restartRings(): Promise<void> {

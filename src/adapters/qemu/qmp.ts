@@ -208,9 +208,3 @@ function refusal(command: string, cause: { readonly desc?: unknown }): FalconErr
   if (isErrorCode(code)) return new FalconError(code, detail);
   return new FalconError('QMP_FAILED', `${command}: ${text}`, { cause });
 }
-
-export function isUnknownCommand(error: unknown): boolean {
-  return (
-    error instanceof FalconError && (error.cause as { class?: unknown } | null)?.class === 'CommandNotFound'
-  );
-}

@@ -2,6 +2,7 @@
 import { closeSync, existsSync } from 'node:fs';
 
 import type { AdoptionOutcome, GuestCallbacks } from '../../ports/guest.js';
+import { isOlderAnswer } from './qemu-release.js';
 import type { Machine } from './machine.js';
 import { type Orphan, renewLinks } from './orphan.js';
 import type { QemuOptions } from './qemu-process.js';
@@ -32,6 +33,8 @@ export class Reattachment {
     const { status, frozen } = answer as { readonly status?: unknown; readonly frozen?: unknown };
     if (frozen === true || handlingOf(answer).isFinal === true)
       return { type: 'dead', detail: `QEMU_LOST it cannot be adopted: it is ${String(status)}` };
+    if (isOlderAnswer(answer))
+      return blocked('its QEMU is of a release before 0.4.0: install 0.4.0, and restart the replica');
     if (machine.mayMigrate && handover !== undefined && existsSync(handover.file))
       return blocked('falcon unprotect is moving it; if that command has ended, run it again');
     // One that has yet to notice the end of its daemon runs, and pauses when it is attached.

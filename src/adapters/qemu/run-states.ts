@@ -26,7 +26,7 @@ export const runStates = {
   shutdown: { action: 'event', isPaused: false, isFinal: true },
   'guest-panicked': { action: 'event', isPaused: false, isFinal: true },
   watchdog: { action: 'event', isPaused: false, isFinal: true },
-  // Our QEMU wakes a guest as it suspends. One may still arrive suspended, or run in an older build.
+  // Our QEMU wakes a guest as it suspends. One may still arrive suspended.
   suspended: { action: 'wake', isPaused: false },
   'internal-error': { action: 'lose', isPaused: false, isFinal: true },
   'finish-migrate': external,

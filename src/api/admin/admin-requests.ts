@@ -340,7 +340,7 @@ export const adminRequests = {
         .enum(['room', 'commit', 'size'])
         .default('size')
         .describe(
-          '`room`: only check for space. `commit`: grow it everywhere through the log. `size`: grow it on this member, for older releases.',
+          '`room`: only check for space. `commit`: grow it everywhere through the log. `size`: grow it on this member alone.',
         ),
     }),
     result: returns<{ readonly sizeMiB: number }>('`{sizeMiB}`'),

@@ -19,7 +19,6 @@ export interface Request {
   readonly params: unknown;
 }
 
-/** Older releases send `code` and `message` alone. */
 export interface ReplyError {
   readonly code: string;
   /** The full text, for people. */

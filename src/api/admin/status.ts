@@ -137,15 +137,8 @@ export interface SyncRecord {
   readonly durationMs: number;
   /** How long the source's guest was paused. */
   readonly pauseMs: number;
-  /** The pause is one step, `saveMs`. The other parts are 0. */
-  readonly pauseParts: {
-    readonly stopMs: number;
-    readonly collectMs: number;
-    readonly roundMs: number;
-    readonly saveMs: number;
-    readonly sendMs: number;
-    readonly resumeMs: number;
-  };
+  /** The pause is one step. */
+  readonly pauseParts: { readonly saveMs: number };
 }
 
 /** A comparison of two guests at one viewstamp, as recorded by its source. It changes neither guest. */
@@ -213,7 +206,7 @@ export interface SyncStatus {
     readonly sent: number;
     /** Of the round that runs; null: it is not at the disks. */
     readonly disks: DiskProgressStatus | null;
-    /** The same for its disks and memory together; null or absent: not known yet. */
+    /** The same for its disks and memory together; null or absent: not known. */
     readonly progress?: DiskProgressStatus | null;
   } | null;
   /** Sessions of this replica as the source, newest last. */

@@ -11,8 +11,7 @@ export type BackupsStatus = BackupMode & {
   /** The members whose guests are passive now. */
   readonly passive: readonly string[];
   readonly stream: StreamTotals;
-  /** Absent before protocol 14. */
-  readonly repairs?: RepairTotals;
+  readonly repairs: RepairTotals;
 };
 
 export interface ResolvedBackups {
@@ -43,7 +42,7 @@ export function resolveBackups({ vm, output }: ClusterConfig): ResolvedBackups {
   };
 }
 
-/** Whether members have rings for the checkpoint stream. They must agree on it, also with those of earlier releases. */
+/** Whether members have rings for the checkpoint stream. They must agree on it. */
 export function hasStream(config: ClusterConfig): boolean {
   return resolveBackups(config).kind !== 'active' || policyOf(config.output) === 'compared';
 }

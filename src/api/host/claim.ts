@@ -4,15 +4,7 @@
  * runs the cluster on this machine. A command on any other directory leaves those resources alone while a
  * process of the owner is alive.
  */
-import {
-  lstatSync,
-  readFileSync,
-  readlinkSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { lstatSync, readFileSync, readlinkSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf, FalconError } from '../../lib/errors.js';
@@ -40,20 +32,16 @@ export function claimCluster(place: Claimant): void {
   const folder = shmDirectory(place.config.cluster);
   makePrivate(folder);
   const unfinished = join(folder, `owner.${process.pid}`);
-  try {
-    writeFileSync(unfinished, place.directory, { mode: 0o600 });
-  } catch (error) {
-    if (errnoOf(error) !== 'ENOSPC') throw error;
-    // A link takes no block of a full tmpfs. It is not the rule, because older versions cannot read it.
-    rmSync(unfinished, { force: true });
-    symlinkSync(place.directory, unfinished);
-  }
+  rmSync(unfinished, { force: true });
+  // A link takes no block of a full tmpfs.
+  symlinkSync(place.directory, unfinished);
   renameSync(unfinished, join(folder, 'owner'));
 }
 
 function ownerOf(cluster: string): string | null {
   try {
     const path = join(shmDirectory(cluster), 'owner');
+    // Release 0.4.0 writes a file.
     return lstatSync(path).isSymbolicLink() ? readlinkSync(path) : readFileSync(path, 'utf8');
   } catch (error) {
     if (errnoOf(error) === 'ENOENT') return null;

@@ -21,7 +21,7 @@ export interface DiskGrowthPorts {
   readonly qemu: Pick<QemuGuest, 'canGrow'> | null;
 }
 
-/** `step`: `room`, then `commit`; or `size` for this member alone, which is all there is while some speak protocol 10. Errors: DISK_FAILED, CONFIG_INVALID. */
+/** `step`: `room`, then `commit`; or `size` for this member alone. Errors: DISK_FAILED, CONFIG_INVALID. */
 export async function growDisk(
   ports: DiskGrowthPorts,
   { disk, sizeMiB, step }: AdminParams<'grow-disk'>,

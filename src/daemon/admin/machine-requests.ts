@@ -93,7 +93,7 @@ export async function hotPlug(
   parts: Parts,
   { step, shape, next, base }: AdminParams<'hot-plug'>,
 ): Promise<object> {
-  const { engine, shapes, stored, vm } = parts;
+  const { engine, shapes, stored } = parts;
   const { admin } = engine.vm;
   const place = { ...stored.cluster, config: stored.running.current };
   const config = withShape(place, shape);
@@ -104,8 +104,6 @@ export async function hotPlug(
   const why = whyNotHotPluggable(qemuVmOf(place.config), qemuVmOf(config));
   if (why !== null) refuse(why);
   if (admin.machine.state.rescue !== null) refuse('the VM runs from a rescue image');
-  if ((await vm.qemu?.devices.canPlug()) === false)
-    refuse(`the QEMU of ${stored.node.name} is of an earlier release; falcon restart --outdated replaces it`);
   shapes.requireHost(shape);
   if (step === 'check') return {};
   const view = viewToChangeIn(parts);

@@ -358,14 +358,7 @@ export function syncRecord(record: TransferRecord, name: (index: number) => stri
     moveMs: tenths(record.moveNs / 1e6),
     durationMs: tenths(record.durationMs),
     pauseMs: tenths(record.pauseMs),
-    pauseParts: {
-      stopMs: 0,
-      collectMs: 0,
-      roundMs: 0,
-      saveMs: tenths(record.pauseMs),
-      sendMs: 0,
-      resumeMs: 0,
-    },
+    pauseParts: { saveMs: tenths(record.pauseMs) },
   };
 }
 

@@ -117,8 +117,6 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
     builtin: vm.kind === 'none',
     vmSocket: paths.vmSocket,
     taps: node.vm ? cardsOf(vm).map(({ tap }) => tap) : [],
-    // A QEMU that the configuration names may be of 12e4283 or older, and refuse such a tap.
-    tapGso: vm.kind === 'qemu' && vm.qemu === null,
     mtu: vm.kind === 'qemu' ? vm.mtu : 0,
     videoBytes: vm.kind === 'qemu' && vm.domain !== undefined ? qxlBytesOf(vm.domain) : 0,
     busy: poll.mode === 'busy',

@@ -39,7 +39,6 @@ export function termsOf(
     'vm.disks': vm.kind === 'qemu' ? disksOf(vm) : 'none',
     'vm.accelerator': vm.kind === 'qemu' ? vm.accelerator : 'none',
     'vm.cpuModel': vm.kind === 'qemu' ? (vm.cpuModel ?? 'any') : 'none',
-    // Members of an earlier release do not know of them.
     ...(vm.kind === 'qemu' && vm.panicDevice ? { 'vm.panicDevice': 'true' } : {}),
     ...(vm.kind === 'qemu' && vm.watchdog ? { 'vm.watchdog': 'true' } : {}),
     ...(vm.kind === 'qemu' && vm.offloads === true ? { 'vm.offloads': 'true' } : {}),
@@ -81,7 +80,7 @@ function disksOf({ disks }: QemuVmConfig): string {
   return disks.map(({ name, bus }) => `${name} ${bus}`).join(', ') || 'none';
 }
 
-/** One term for each field, so that a refusal names what differs. A VM of an earlier release has none. */
+/** One term for each field, so that a refusal names what differs. */
 function hardwareTerms({ hardware, disks, domain }: QemuVmConfig): Terms {
   const serials = disks.map(({ serial }) => serial ?? null);
   const fields = {
@@ -94,8 +93,8 @@ function hardwareTerms({ hardware, disks, domain }: QemuVmConfig): Terms {
     termOf(value),
   ]);
   if (hardware === undefined || hardware.cdroms.length === 0) return Object.fromEntries(terms);
-  // Images change while the VM runs. Earlier releases compare them here.
-  const drives = either(termOf(hardware.cdroms), termOf(hardware.cdroms.map(({ name, bus }) => [name, bus])));
+  // Images change while the VM runs.
+  const drives = termOf(hardware.cdroms.map(({ name, bus }) => [name, bus]));
   return { ...Object.fromEntries(terms), 'vm.hardware.cdroms': drives };
 }
 

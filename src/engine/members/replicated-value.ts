@@ -31,7 +31,7 @@ export interface ValueRule<Value> {
   answers?(report: Report<Value>, own: Pick<ReplicatedValue<Value>, 'known' | 'stored'>): boolean;
   /** Returns the whole control message, with its tag. */
   encode(report: Report<Value>): Uint8Array;
-  /** `stored` supplies the fields that older protocols omit. null: the message is malformed. */
+  /** `stored` supplies the fields that the message omits. null: the message is malformed. */
   decode(bytes: Uint8Array, stored: Value): Report<Value> | null;
 }
 

@@ -38,11 +38,6 @@ export class SafetyChange {
   /** A committed step takes effect once it is stored, and until then the change waits for this member. */
   private readonly value: ReplicatedValue<SafetyState>;
   /**
-   * How often each peer that has not reported yet was polled. Its first report may have been dropped, because
-   * it arrived before this replica knew of the connection.
-   */
-  private readonly polls = new Map<NodeId, number>();
-  /**
    * The new settings require the log on disk, but entries acknowledged earlier are not fsynced yet. Until
    * they are, this member does not report `state` to its peers.
    */
@@ -102,7 +97,6 @@ export class SafetyChange {
 
   onPeerUp(peer: NodeId): void {
     this.value.reports.delete(peer);
-    this.polls.delete(peer);
     this.value.send(peer, true);
   }
 
@@ -148,14 +142,10 @@ export class SafetyChange {
     return this.value.job.idle();
   }
 
-  /** Polls the peers that have not reported. Attempts are limited, because an older release never answers. */
+  /** A peer's first report is dropped if it arrives before this replica knows of the connection. */
   private pollSilentPeers(): void {
-    for (const peer of this.ports.peers.connected) {
-      const times = this.polls.get(peer) ?? 0;
-      if (this.value.reports.has(peer) || times >= bounds.safetyAsks) continue;
-      this.polls.set(peer, times + 1);
-      this.value.send(peer, true);
-    }
+    for (const peer of this.ports.peers.connected)
+      if (!this.value.reports.has(peer)) this.value.send(peer, true);
   }
 
   private apply(before: SafetyState): void {

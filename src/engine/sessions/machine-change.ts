@@ -48,7 +48,7 @@ const noDevices = { drives: [], rescue: null, unplugged: [] } as const;
 export class MachineChange {
   private readonly options: EngineOptions;
   private readonly ports: MachinePorts;
-  /** Sizes in MiB, by disk name, that a tool of an earlier release has requested from this member alone. */
+  /** Sizes in MiB, by disk name, that the admin request `grow-disk` has asked of this member alone. */
   private readonly asked = new Map<string, number>();
   private isChanging = false;
   private failed: { readonly why: string; readonly retryAt: Milliseconds } | null = null;

@@ -200,10 +200,7 @@ async function deliver(
   const received = await addPoint(
     () => openTarget(to.target, { ...to, cluster }, { work, warn }, interrupt),
     ({ base, digests, receive }) =>
-      pump(
-        (sink) => send(sink, base, sendsDeltas && digests !== null ? paced(digests, rate) : undefined),
-        receive,
-      ),
+      pump((sink) => send(sink, base, sendsDeltas ? paced(digests, rate) : undefined), receive),
     output.say,
   );
   const { pruned, crashReason, damaged, verifiedAt, bytes } = received;

@@ -31,15 +31,16 @@ import type { Context } from './verifier.js';
 /** A login shell may print something, too. */
 const prefix = 'falcon-repository ';
 
-/** Earlier releases send none of the fields that have a default. */
 const messageSchema = noticeSchema.extend({
   opened: z
     .object({
       id: z.string(),
       base: baseSchema.nullable(),
-      hasFreed: z.boolean().default(false),
-      takesDeltas: z.boolean().default(false),
+      hasFreed: z.boolean(),
+      // Release 0.4.0 omits it.
       freeBytes: z.number().nullable().default(null),
+      // Release 0.4.0 reads it.
+      takesDeltas: z.literal(true),
     })
     .optional(),
   chunk: digestsSchema.optional(),
@@ -50,11 +51,11 @@ const messageSchema = noticeSchema.extend({
       consistency: z.enum(consistencies),
       incremental: z.boolean(),
       readBytes: z.number().nullable(),
-      bytes: z.number().nullable().default(null),
+      bytes: z.number().nullable(),
       pruned: z.int(),
-      crashReason: z.string().nullable().default(null),
-      damaged: z.int().default(0),
-      verifiedAt: z.string().nullable().default(null),
+      crashReason: z.string().nullable(),
+      damaged: z.int(),
+      verifiedAt: z.string().nullable(),
     })
     .optional(),
 });
@@ -96,8 +97,8 @@ export async function openTarget(
     remote.disconnect();
   };
   try {
-    const { takesDeltas, ...opened } = await expect('opened');
-    return { ...opened, digests: takesDeltas ? digests : null, receive, close };
+    const { id, base, hasFreed, freeBytes } = await expect('opened');
+    return { id, base, hasFreed, freeBytes, digests, receive, close };
   } catch (error) {
     digests.end();
     remote.abort();
@@ -154,7 +155,7 @@ export async function serveRepository(
   const sendMessage = (message: z.input<typeof messageSchema>): void =>
     output.out(`${prefix}${JSON.stringify(message)}`);
   const sendDigests = async ({ digests }: OpenRepository): Promise<void> => {
-    for await (const answer of digests ?? []) sendMessage({ chunk: digestsAsJson(answer) });
+    for await (const answer of digests) sendMessage({ chunk: digestsAsJson(answer) });
   };
   let repository: OpenRepository | null = null;
   const interrupt = new Interrupt();

@@ -64,7 +64,7 @@ export const baseSchema = z.object({
 export type Base = z.infer<typeof baseSchema>;
 
 export interface Received extends Stored {
-  /** The room that the point adds; null: the target's release does not report it. */
+  /** The room that the point adds; null: it is not known. */
   readonly bytes: number | null;
   /** How many points have expired. */
   readonly pruned: number;
@@ -83,8 +83,8 @@ export interface OpenRepository {
   readonly hasFreed: boolean;
   /** null: the target's release does not report it, or its file system does not. */
   readonly freeBytes?: number | null;
-  /** For a sender of deltas, while `receive` runs; null: the target's release takes none. */
-  readonly digests: AsyncIterable<ChunkDigests> | null;
+  /** For a sender of deltas, while `receive` runs. */
+  readonly digests: AsyncIterable<ChunkDigests>;
   /** Once. Errors: those of storeArchive; BACKUP_INVALID if the new point turns out to build on damage. */
   readonly receive: (stream: AsyncIterable<Buffer>) => Promise<Received>;
   close(): void;

@@ -39,13 +39,13 @@ export function confinementChecks(
   node: NodeConfig | null,
 ): Checks {
   const { confinement, systemSwtpm } = facts;
-  const { selinuxEnforces, apparmorProfiles, firewalldPorts } = confinement;
+  const { apparmorProfiles, firewalldZones } = confinement;
   const needsTpm = config === null || (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm));
   const profiles = apparmorProfiles.filter((name) => name.includes('falcon') || (systemSwtpm && needsTpm));
   return {
-    ...((selinuxEnforces || confinement.selinux !== undefined) && { selinux: selinux(confinement) }),
+    ...(confinement.selinux !== undefined && { selinux: selinux(confinement) }),
     ...(profiles.length > 0 && { apparmor: apparmor(profiles) }),
-    ...(firewalldPorts !== null && { firewalld: firewalld(facts, node) }),
+    ...(firewalldZones !== undefined && { firewalld: firewalld(firewalldZones, facts, node) }),
   };
 }
 
@@ -82,15 +82,12 @@ function apparmor(profiles: readonly string[]): Judged {
 }
 
 /** Only the zones that replication arrives in count. Without a node, any interface with an address may carry it. */
-function firewalld({ confinement, addresses }: HostFacts, node: NodeConfig | null): Judged {
+function firewalld(
+  zones: readonly FirewallZone[],
+  { addresses }: HostFacts,
+  node: NodeConfig | null,
+): Judged {
   const port = node?.port ?? firstPort;
-  const remedy = (zone: string): string =>
-    `firewall-cmd --permanent ${zone}--add-port=7400-7499/tcp && firewall-cmd --reload`;
-  const zones = confinement.firewalldZones;
-  if (zones === undefined)
-    return opens(confinement.firewalldPorts ?? [], port)
-      ? ['good', `opens TCP port ${port} in some zone`]
-      : ['warning', `no active zone lists TCP port ${port}`, remedy('')];
   const isUsed = (device: string, address: string): boolean =>
     node === null
       ? !hostOnlyDevices.test(device) && !address.startsWith('fe80:')
@@ -101,7 +98,8 @@ function firewalld({ confinement, addresses }: HostFacts, node: NodeConfig | nul
       const zone = zoneOf(zones, device, address);
       if (zone === undefined || opens(zone.ports, port)) continue;
       const found = `the zone ${zone.name} of ${device} does not list TCP port ${port}`;
-      return ['warning', found, remedy(`--zone=${zone.name} `)];
+      const open = `firewall-cmd --permanent --zone=${zone.name} --add-port=7400-7499/tcp`;
+      return ['warning', found, `${open} && firewall-cmd --reload`];
     }
   }
   return ['good', `opens TCP port ${port}`];

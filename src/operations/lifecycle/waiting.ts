@@ -18,7 +18,7 @@ import { stpWaitText, BridgeWait } from './bridge-wait.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, progressOf, progressText, syncStatus } from '../observe/wait-reasons.js';
+import { bootWaitLines, progressText, syncStatus } from '../observe/wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {
@@ -184,7 +184,7 @@ function resyncAdvances(primary: ReplicaStatus | null, furthest: Map<string, num
   const active = primary?.sync.active ?? null;
   if (active === null || active.rounds > bounds.syncRoundsAwaited) return false;
   const round = `${active.peer} ${active.rounds}`;
-  const bytes = progressOf(active)?.bytes ?? 0;
+  const bytes = active.progress?.bytes ?? 0;
   if (bytes <= (furthest.get(round) ?? 0)) return false;
   furthest.set(round, bytes);
   return true;

@@ -6,7 +6,6 @@ import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import type { ProgressOutput, StepStatus } from '../../lib/step-status.js';
 import { faultsText } from './survival.js';
-import { progressOf } from './wait-reasons.js';
 
 export interface MemberWait {
   readonly primary: string;
@@ -22,7 +21,7 @@ export function memberWaitStatus(
 ): StepStatus {
   if (status === null) return `${step}: waiting for ${primary}, which does not answer`;
   const { active } = status.sync;
-  const progress = active && progressOf(active);
+  const progress = active?.progress ?? null;
   if (active?.peer === node) return progress === null ? step : { ...progress, step };
   const verdict = verdictOf(status);
   if (verdict.outage !== null) return `${step}: waiting for the VM to run (${verdict.outage})`;

@@ -7,7 +7,7 @@ import { formatBytes, formatDuration } from '../../lib/units.js';
 export function usageLines(usage: GuestUsage, node: string): string[] {
   const { cpuMs, readBytes, writtenBytes, receivedBytes, sentBytes } = usageTotals(usage);
   const addresses = (usage.addresses ?? []).map((one) => `${one.address}/${one.prefix} (${one.interface})`);
-  const guest = [...(usage.uptimeMs === null ? [] : [`up ${formatDuration(usage.uptimeMs)}`]), ...addresses];
+  const guest = [`up ${formatDuration(usage.uptimeMs)}`, ...addresses];
   const counters = [
     `CPU ${formatDuration(cpuMs)}`,
     ...(usage.disks.length === 0

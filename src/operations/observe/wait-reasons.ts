@@ -1,11 +1,6 @@
 /** What the VM or a replica is waiting for, as text for progress reports and status. */
 import { memberIn } from '../../api/admin/protection.js';
-import type {
-  AwaitedMember,
-  BootWaitStatus,
-  DiskProgressStatus,
-  ReplicaStatus,
-} from '../../api/admin/status.js';
+import type { AwaitedMember, BootWaitStatus, ReplicaStatus } from '../../api/admin/status.js';
 import { listed } from '../../lib/names.js';
 import { falconCommand } from '../../lib/shell.js';
 import type { StepStatus } from '../../lib/step-status.js';
@@ -84,20 +79,15 @@ export function queuedText(primary: ReplicaStatus | null): string | null {
 export function syncStatus(primary: ReplicaStatus | null, step = 'syncing'): StepStatus | null {
   const active = primary?.sync.active ?? null;
   if (active === null) return queuedText(primary);
-  const progress = progressOf(active);
+  const { progress = null } = active;
   return progress === null ? `${step} ${active.peer}` : { ...progress, step: `${step} ${active.peer}` };
 }
 
 type ActiveSync = NonNullable<ReplicaStatus['sync']['active']>;
 
-/** Of the round that runs. A daemon of an earlier release knows only that of the disks. */
-export function progressOf({ progress, disks }: ActiveSync): DiskProgressStatus | null {
-  return progress ?? disks;
-}
-
 /** Like `, 40 % of 2 GiB, 300 MiB/s, 4 s left`; empty: it is not known. */
 export function progressText(active: ActiveSync): string {
-  const progress = progressOf(active);
+  const { progress = null } = active;
   if (progress === null) return '';
   const { bytes, ofBytes, leftMs } = progress;
   const rate = formatBytes((1000 * (ofBytes - bytes)) / Math.max(leftMs, 1));
@@ -106,7 +96,5 @@ export function progressText(active: ActiveSync): string {
 
 /** null: the primary runs no resync whose progress is known. */
 export function resyncText({ sync: { active } }: ReplicaStatus): string | null {
-  return active === null || progressOf(active) === null
-    ? null
-    : `resyncing ${active.peer}${progressText(active)}`;
+  return active?.progress == null ? null : `resyncing ${active.peer}${progressText(active)}`;
 }

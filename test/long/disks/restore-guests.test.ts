@@ -1,4 +1,4 @@
-/** Backups become running VMs again: a Linux guest with its data, and the images and targets of earlier releases. */
+/** Backups become running VMs again: a Linux guest with its data, and the images of earlier releases. */
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
@@ -114,8 +114,8 @@ void t.test(
   },
 );
 
-void t.test('a sender or a target may run the release 0.3.0', options, async (t) => {
-  const [folder, program] = [temporaryDirectory(t), releasedProgram('50746f43')];
+void t.test('a sender or a target may run the previous release', options, async (t) => {
+  const [folder, program] = [temporaryDirectory(t), releasedProgram('21290e8b')];
   const released: typeof falcon = (...args) => runLong(process.execPath, [program, ...args]);
   const guest = [writeBootCounter(join(folder, 'disk.raw')), '--memory', '64M', '--accelerator', 'tcg'];
   const { directory } = await LiveCluster.initBy(
@@ -129,8 +129,6 @@ void t.test('a sender or a target may run the release 0.3.0', options, async (t)
   t.match(await released(...backup), { status: 0 });
   sshToHere(t, `exec sh -c "${process.execPath} ${program} \${SSH_ORIGINAL_COMMAND#falcon }"`);
   t.match(await falcon(...backup), { status: 0 });
-  t.match(await falcon(...backup, '--name', 'new'), { status: 8, err: /too old/ });
-  t.match(await falcon('restore', `vault:${repository}`, '--check'), { status: 8, err: /too old/ });
   const image = join(directory, 'h1/disks/disk0.raw');
   t.same(
     (await pointsOf(`vault:${repository}`)).map(({ file }) => shows(file, image)),

@@ -1,4 +1,4 @@
-/** Two servers and a witness are upgraded from the package of 0.2.0, patched by the manual's play, and get a new secret and new addresses. */
+/** Two servers and a witness are upgraded from the package of 0.4.0, patched by the manual's play, and get a new secret and new addresses. */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ const build = (script: string, ...args: string[]): string =>
   execFileSync(script, args, { encoding: 'utf8' }).trim();
 
 void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeout }, async (t) => {
-  const released = build(join(repositoryRoot, 'cluster/build/released'), 'bd1e95e8');
+  const released = build(join(repositoryRoot, 'cluster/build/released'), '21290e8b');
   const deb = build(join(repositoryRoot, 'cluster/package/build'), '--for-tests');
   // The layer with libvirt has the Python that Ansible needs.
   const machines = await Machines.start({
@@ -74,18 +74,18 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
   const changeAddresses = (verb: 'add' | 'delete', network: string): void =>
     names.forEach((name, i) => machines.output(name, `ip address ${verb} ${network}.${i + 1}/24 dev br0`));
 
-  await step('an upgrade, host by host', (t) => {
+  await step('an upgrade, host by host', async (t) => {
     for (const name of names) {
       copyFileSync(deb, join(machines.root(name), 'root/falcon.deb'));
       machines.output(name, 'dpkg --force-unsafe-io --install /root/falcon.deb');
     }
     machines.output('h1', 'systemctl restart "falcond@*"');
     t.match(falcon('restart', '--outdated'), { status: 0 });
-    const rows = JSON.parse(falcon('status', '--json').out) as ReplicaStatus[];
-    t.same(
-      rows.map(({ spoken }) => spoken),
-      Array(3).fill(formats.protocol.newest),
-    );
+    const hasRisen = (): boolean =>
+      (JSON.parse(falcon('status', '--json').out) as ReplicaStatus[]).every(
+        ({ spoken }) => spoken === formats.protocol.newest,
+      );
+    t.ok(await waitUntil(hasRisen, { timeoutMs: 30_000, everyMs: 500 }), 'the protocol rises');
   });
 
   await step("the manual's play", async (t) => {

@@ -64,8 +64,8 @@ for (const backups of ['passive', 'active']) {
     await cluster.primary(old.view);
     const after = await usageOf(cluster, ({ addresses }) => addresses !== null);
     t.equal(await read('/note'), text, 'the new primary has what the last reply confirmed');
-    t.ok(after.uptimeMs! > before.uptimeMs!, 'the uptime continues');
-    t.ok(after.uptimeMs! > 500 * Number.parseFloat(await read('/proc/uptime')), "and is the guest's");
+    t.ok(after.uptimeMs > before.uptimeMs, 'the uptime continues');
+    t.ok(after.uptimeMs > 500 * Number.parseFloat(await read('/proc/uptime')), "and is the guest's");
     t.notMatch((await falcon('events', directory)).out, '/note', 'arguments are not journaled');
 
     await ask('guest-exec', { path: '/bin/busybox', arg: ['sh', '-c', '/bin/busybox sleep 5; kill $PPID'] });
