@@ -34,7 +34,7 @@ export function makeStorageFolder(place: ClusterPlace, node: NodeConfig, suffix 
   } catch (error) {
     throw new FalconError('DISK_FAILED', messageOf(error), { cause: error });
   }
-  // Earlier releases kept the sender's mode. A file system without modes must not keep the VM from starting.
+  // It may exist with another mode. A file system without modes must not keep the VM from starting.
   orNull(() => (statSync(folder).mode & 0o077) !== 0 && chmodSync(folder, 0o700));
   return folder;
 }

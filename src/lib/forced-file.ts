@@ -23,7 +23,7 @@ export function writeForced(path: string, text: string | Uint8Array, flags: 'w' 
 
 /**
  * The file is the old one or the new one at any instant, also if several processes write it at once. Errors: those of the file
- * system; then it is what it was.
+ * system.
  */
 export function replaceFile(path: string, text: string | Uint8Array): void {
   const unfinished = `${path}.new-${process.pid}`;

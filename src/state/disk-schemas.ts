@@ -4,26 +4,24 @@ import { z } from 'zod';
 import type { DiskLayout } from '../guest/record.js';
 import { diskContents } from '../lib/disks.js';
 import type { DiskNote } from '../ports/disk-notes.js';
-import { type DiskHistory, isDiskHistory } from '../wire/disk-history.js';
+import { historySchema as history } from '../wire/disk-history.js';
 import { count, guardOf } from './fields.js';
-
-const history = z.custom<DiskHistory>(isDiskHistory);
 
 /** With the names of the disks that it is about. */
 export type KeptNote = DiskNote & { readonly names: readonly string[] };
 
 /** Of the fields that every release has written. */
-export const isNote = guardOf<KeptNote>(
-  z.object({
-    servedView: count,
-    count,
-    server: count,
-    levelAt: count,
-    chosen: z.boolean(),
-    content: z.enum(diskContents),
-    names: z.array(z.string()),
-  }),
-);
+const noteFields = z.object({
+  servedView: count,
+  count,
+  server: count,
+  levelAt: count,
+  chosen: z.boolean(),
+  content: z.enum(diskContents),
+  names: z.array(z.string()),
+});
+export const noteSchema = noteFields as z.ZodType as z.ZodType<KeptNote>;
+export const isNote = guardOf<KeptNote>(noteSchema);
 
 export const pulseSchema = z.object({
   bootId: z.string(),

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { decodeSafetyState } from '../consensus/safety.js';
 import { fitsDays } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
-import { isMembership, type Membership } from '../wire/membership.js';
+import { membershipSchema } from '../wire/membership.js';
 import { count } from './fields.js';
 
 const places = z.record(z.string(), z.object({ incarnation: count, address: z.string(), port: count }));
@@ -14,7 +14,7 @@ export const rememberedSchema = z.object({
   /** Names of all members, in their order. Votes are counted by it. */
   nodes: z.array(z.string()).readonly(),
   /** Absent: it has never changed. */
-  membership: z.custom<Membership>(isMembership).optional(),
+  membership: membershipSchema.optional(),
   /** The VM was recovered without this node. */
   retired: z.literal(true).optional(),
   /** By member name: its newest host, known from a connection or from another member. */

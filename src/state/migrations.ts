@@ -1,15 +1,19 @@
 /** Brings a node's directory of an earlier release up to date. Each step can be interrupted, and repeated. */
-import { existsSync, fsyncSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { replaceFile } from '../lib/forced-file.js';
-import { openFile } from '../lib/open-file.js';
+import { ForcedLog } from './forced-log.js';
 import { nodeFile, readState, writeState } from './node-files.js';
 
 /** The caller holds the node's lock. Errors: CONFIG_UNREADABLE, those of the file system. */
 export function migrateNode(directory: string): void {
   renameTiming(directory);
   replaceCleanStop(directory);
+}
+
+/** A release that kept no list has checked the paths of the pending change. The caller holds the node's lock. */
+export function migrateCheckedPaths(directory: string, pending: () => readonly string[]): void {
+  if (!existsSync(nodeFile(directory, 'checkedPaths'))) writeState(directory, 'checkedPaths', pending());
 }
 
 /** If both are there, a release that knows only `timing` has run last. */
@@ -24,12 +28,7 @@ function renameTiming(directory: string): void {
 function replaceCleanStop(directory: string): void {
   const [cleanStop, wal] = [join(directory, 'clean-stop'), nodeFile(directory, 'wal')];
   if (!existsSync(cleanStop)) return;
-  if (existsSync(wal) && !existsSync(join(wal, 'forced'))) {
-    for (const name of readdirSync(wal)) {
-      using file = openFile(join(wal, name), 'r');
-      fsyncSync(file.fd);
-    }
-    replaceFile(join(wal, 'forced'), 'forced\n');
-  }
+  const log = new ForcedLog(wal, () => true);
+  if (existsSync(wal) && !log.isMarked) log.force();
   rmSync(cleanStop);
 }

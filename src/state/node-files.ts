@@ -8,10 +8,11 @@ import { z } from 'zod';
 
 import { uefiVariablesName } from '../lib/disks.js';
 import { readRecord, replaceFile, replaceFileAsync } from '../lib/forced-file.js';
-import { crashRecordSchema, identitySchema, isNote, pulseSchema, updateSchema } from './disk-schemas.js';
+import { crashRecordSchema, identitySchema, noteSchema, pulseSchema, updateSchema } from './disk-schemas.js';
 import { guardOf } from './fields.js';
+import { handoverSchema } from './handover-schema.js';
 import { rememberedSchema, standbySchema } from './member-schemas.js';
-import { isRecordEntry } from './record-schema.js';
+import { recordSchema } from './record-schema.js';
 import { stateSchema as scrubSchema } from './scrub-state.js';
 
 interface NodeFile {
@@ -35,17 +36,17 @@ const nodeFiles = {
   hardState: { name: 'hard-state', writer: 'daemon', fsync: 'in-place' },
   logMark: { name: 'log-mark', writer: 'daemon', fsync: 'own' },
   remembered: { name: 'remembered.json', writer: 'daemon', fsync: 'replace', schema: rememberedSchema },
-  record: { name: 'cluster-record.json', writer: 'both', fsync: 'replace', schema: checked(isRecordEntry) },
+  record: { name: 'cluster-record.json', writer: 'both', fsync: 'replace', schema: recordSchema },
   reshaped: { name: 'reshaped', writer: 'daemon', fsync: 'replace' },
   checkedPaths: { name: 'checked-paths.json', writer: 'daemon', fsync: 'replace', schema: texts },
   backupTargets: { name: 'backup-targets.json', writer: 'both', fsync: 'replace', schema: texts },
   standby: { name: 'standby.json', writer: 'command', fsync: 'replace', schema: standbySchema },
-  handover: { name: 'handover.json', writer: 'command', fsync: 'replace' },
+  handover: { name: 'handover.json', writer: 'command', fsync: 'replace', schema: handoverSchema },
   permit: { name: 'permitted-boot', writer: 'command', fsync: 'own' },
 
   disks: { name: 'disks', writer: 'qemu', fsync: 'own' },
   uefi: { name: uefiVariablesName, writer: 'qemu', fsync: 'own' },
-  diskNote: { name: 'disks.json', writer: 'both', fsync: 'in-place', schema: checked(isNote) },
+  diskNote: { name: 'disks.json', writer: 'both', fsync: 'in-place', schema: noteSchema },
   diskPulse: { name: 'disk-pulse', writer: 'daemon', fsync: 'in-place', schema: pulseSchema },
   diskIdentity: { name: 'disk-identity.json', writer: 'both', fsync: 'replace', schema: identitySchema },
   /** In msgpack. */
@@ -80,6 +81,9 @@ const others = [
   'clean-stop|disk-update\\.lock|ready\\.sock|qemu\\.pid',
 ];
 
+const names = [...Object.values(nodeFiles).map((file) => RegExp.escape(file.name)), ...others];
+const namePattern = new RegExp(`^(${names.join('|')})(\\.\\d+|\\.new(-\\d+)?)?$`);
+
 type Files = typeof nodeFiles;
 type Having<Fields> = { [Key in keyof Files]: Files[Key] extends Fields ? Key : never }[keyof Files];
 type JsonFile = Exclude<Having<{ schema: unknown }>, 'diskHistory'>;
@@ -95,7 +99,7 @@ export function readState<Key extends JsonFile>(directory: string, key: Key): Co
   return readRecord(nodeFile(directory, key), guardOf<Content<Key>>(nodeFiles[key].schema));
 }
 
-/** Errors: those of the file system. The file is then unchanged. */
+/** Errors: those of the file system. */
 export function writeState<Key extends ReplacedFile>(directory: string, key: Key, value: Content<Key>): void {
   replaceFile(nodeFile(directory, key), `${JSON.stringify(value)}\n`);
 }
@@ -111,10 +115,5 @@ export function writeStateAsync<Key extends ReplacedFile>(
 
 /** Whether any release makes a file of that name, also if it is rotated, or not yet renamed into place. */
 export function isNodeFile(name: string): boolean {
-  const names = [...Object.values(nodeFiles).map((file) => RegExp.escape(file.name)), ...others];
-  return new RegExp(`^(${names.join('|')})(\\.\\d+|\\.new(-\\d+)?)?$`).test(name);
-}
-
-function checked<T>(guard: (value: unknown) => value is T): z.ZodType<T> {
-  return z.custom<T>(guard);
+  return namePattern.test(name);
 }

@@ -81,22 +81,22 @@ const memberHost = z.object({
   ssh: text.nullable(),
 });
 
-export const isRecordEntry = guardOf<RecordEntry>(
-  z.object({
-    power: ordered.extend({
-      desired: z.enum(desiredStates),
-      graceMs: count,
-      pressedBootOp: count.optional(),
-    }),
-    hosts: z.array(memberHost),
-    disks: z.array(z.object({ name: text, sizeMiB: count })),
-    halt: z.enum(haltCauses).optional(),
-    shape: shapeOrder.optional(),
-    media: mediaOrder.optional(),
-    schedule: scheduleOrder.optional(),
-    backupRun: backupRun.optional(),
-    protocol: count.optional(),
+const recordFields = z.object({
+  power: ordered.extend({
+    desired: z.enum(desiredStates),
+    graceMs: count,
+    pressedBootOp: count.optional(),
   }),
-);
+  hosts: z.array(memberHost),
+  disks: z.array(z.object({ name: text, sizeMiB: count })),
+  halt: z.enum(haltCauses).optional(),
+  shape: shapeOrder.optional(),
+  media: mediaOrder.optional(),
+  schedule: scheduleOrder.optional(),
+  backupRun: backupRun.optional(),
+  protocol: count.optional(),
+});
+export const recordSchema = recordFields as z.ZodType<RecordEntry>;
+export const isRecordEntry = guardOf<RecordEntry>(recordSchema);
 
 export const isShapeOffer = guardOf<ShapeOffer>(z.object({ order: shapeOrder, view: count }));

@@ -1,4 +1,6 @@
 /** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and as it is stored. */
+import { z } from 'zod';
+
 import { isCount } from './unpacked.js';
 
 export type Branch = readonly [id: number, first: number, last: number];
@@ -17,9 +19,18 @@ export interface DiskHistory {
   readonly runs: readonly StampRun[];
 }
 
+const count = z.int().min(0);
+const triples = z.array(z.tuple([count, count, count]));
+
+export const historySchema: z.ZodType<DiskHistory> = z.object({
+  sizes: z.array(count),
+  lineage: triples,
+  since: count,
+  runs: triples,
+});
+
 export function isDiskHistory(value: unknown): value is DiskHistory {
-  const { sizes, lineage, since, runs } = (value ?? {}) as Partial<Record<keyof DiskHistory, unknown>>;
-  return areCounts(sizes) && areCounts([since]) && areTriples(lineage) && areTriples(runs);
+  return historySchema.safeParse(value).success;
 }
 
 export function areTriples(value: unknown): value is readonly Branch[] {

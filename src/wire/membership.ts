@@ -2,9 +2,9 @@
  * The membership, as encoded in the log, in control messages, in hellos and on disk. The rules for changing
  * it are in src/consensus/membership.ts.
  */
+import { z } from 'zod';
+
 import { bounds } from '../lib/bounds.js';
-import { areCounts } from './disk-history.js';
-import { fieldsOf } from './unpacked.js';
 
 export interface Member {
   /** Indexes rings and bit masks. A later member may get the id of a removed one. */
@@ -48,26 +48,27 @@ export function hasChanged(version: MembershipVersion): boolean {
   return compareVersions(version, firstVersion) > 0;
 }
 
-export function isMembership(value: unknown): value is Membership {
-  const { recoveries, view, count, retired, members } = fieldsOf<Membership>(value);
-  return (
-    areCounts([recoveries, view, count, retired]) &&
-    Array.isArray(members) &&
-    members.every(isMember) &&
-    members.every(({ id }, at) => id > (members[at - 1]?.id ?? -1)) &&
-    members.some(({ role }) => role === 'voter')
-  );
-}
+const count = z.int().min(0);
+const memberSchema = z.object({
+  id: count.lt(bounds.nodesMax),
+  name: z.string(),
+  incarnation: count,
+  role: z.enum(['voter', 'learner']),
+  witness: z.boolean(),
+  host: z.looseObject({}),
+});
 
-function isMember(value: unknown): value is Member {
-  const { id, name, incarnation, role, witness, host } = fieldsOf<Member>(value);
-  return (
-    areCounts([id, incarnation]) &&
-    Number(id) < bounds.nodesMax &&
-    typeof name === 'string' &&
-    (role === 'voter' || role === 'learner') &&
-    typeof witness === 'boolean' &&
-    typeof host === 'object' &&
-    host !== null
-  );
+export const membershipSchema: z.ZodType<Membership> = z.object({
+  recoveries: count,
+  view: count,
+  count,
+  retired: count,
+  members: z
+    .array(memberSchema)
+    .refine((members) => members.every(({ id }, at) => id > (members[at - 1]?.id ?? -1)))
+    .refine((members) => members.some(({ role }) => role === 'voter')),
+});
+
+export function isMembership(value: unknown): value is Membership {
+  return membershipSchema.safeParse(value).success;
 }

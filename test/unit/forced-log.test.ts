@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { ForcedLog } from '../../src/daemon/state/forced-log.js';
+import { ForcedLog } from '../../src/state/forced-log.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const open = (directory: string, otherwise = true): ForcedLog => new ForcedLog(directory, () => otherwise);

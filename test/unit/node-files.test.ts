@@ -6,8 +6,8 @@ import t from 'tap';
 
 import { encodeSafetyState, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
 import { parseConfig } from '../../src/api/config/config.js';
-import { ForcedLog } from '../../src/daemon/state/forced-log.js';
 import { emptyRecord } from '../../src/guest/record.js';
+import { ForcedLog } from '../../src/state/forced-log.js';
 import { migrateNode } from '../../src/state/migrations.js';
 import { isNodeFile, nodeFile, readState, writeState } from '../../src/state/node-files.js';
 

@@ -2,7 +2,6 @@
  * The disk paths that an operator's command has checked on this host. Without /etc/falcon/allowed-paths, these are the only
  * ones that the replica takes from the log, where any member can put a change.
  */
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { addedPaths, requireAllowedChange } from '../../api/host/allowed-paths.js';
@@ -10,19 +9,19 @@ import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { withShape } from '../../api/directory/vm-shape.js';
 import type { Shape } from '../../guest/shape.js';
 import { Serial } from '../../lib/serial.js';
-import { nodeFile, readState, writeState, writeStateAsync } from '../../state/node-files.js';
+import { migrateCheckedPaths } from '../../state/migrations.js';
+import { readState, writeStateAsync } from '../../state/node-files.js';
 
 export class CheckedPaths {
   private readonly place: ClusterPlace;
   private readonly directory: string;
   private readonly writes = new Serial();
 
-  /** `pending`: the stored change. On the first start it was checked by a release that kept no list. */
+  /** `pending`: the stored change. */
   constructor(place: ClusterPlace, node: string, pending: Shape | null) {
     this.place = place;
     this.directory = join(place.directory, node);
-    if (!existsSync(nodeFile(this.directory, 'checkedPaths')))
-      writeState(this.directory, 'checkedPaths', pending === null ? [] : this.pathsOf(pending));
+    migrateCheckedPaths(this.directory, () => (pending === null ? [] : this.pathsOf(pending)));
   }
 
   add(shape: Shape): Promise<void> {

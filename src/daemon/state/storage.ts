@@ -19,9 +19,9 @@ import { safetyAtStart, safetyOf, type SafetyState } from '../../consensus/safet
 import type { HardState, NodeId } from '../../consensus/types.js';
 import { mediaAtStart } from '../../guest/media.js';
 import type { ClusterRecord } from '../../guest/record.js';
+import { ForcedLog } from '../../state/forced-log.js';
 import { migrateNode } from '../../state/migrations.js';
 import { RecordFile, withRecord } from './cluster-record.js';
-import { ForcedLog } from './forced-log.js';
 import { logIdentity } from './log-identity.js';
 import { withCurrentMembers } from './members.js';
 import type { Inherited } from '../setup/guest.js';

@@ -23,8 +23,8 @@ import { parsePort } from '../../lib/bridge-port.js';
 import { isTpm } from '../../lib/disks.js';
 import { devicesOf, hostMtuOf } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
+import type { Release } from '../../state/handover-schema.js';
 import { DomainFiles } from './domain-files.js';
-import type { Release } from './handover.js';
 import { summaryOf } from './inspect-guest.js';
 import { newDomain } from './new-domain.js';
 import { originalTargets, reshapeDomain } from './reshaped-domain.js';
@@ -46,7 +46,8 @@ export interface Target {
   readonly newDisks?: readonly string[];
 }
 
-export interface Definition extends Required<Pick<Release, 'xml' | 'links' | 'blanks'>> {
+export interface Definition extends Pick<Release, 'xml' | 'links'> {
+  readonly blanks: NonNullable<Release['blanks']>;
   /** The original definition on the same files; null: it is unknown, or lacks a drive or a NIC that the guest was running with. */
   readonly restored: string | null;
   /** What was left out of the stored domain. */

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { DiskImage } from '../../adapters/libvirt/domain-xml.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { type ClusterPlace, disksFolder } from '../../api/directory/cluster.js';
-import type { Release } from './handover.js';
+import type { Release } from '../../state/handover-schema.js';
 
 export class DomainFiles {
   readonly links: Release['links'][number][] = [];

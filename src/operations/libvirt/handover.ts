@@ -15,25 +15,8 @@ import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, syncDirectory } from '../../lib/forced-file.js';
 import { makePrivate } from '../../lib/private.js';
 import { quoted } from '../../lib/shell.js';
-
-export interface Release {
-  /** `releasing`: the guest may still continue under Falcon. `withdrawn`: it may have done so, and a domain's memory is stale. `released`: it never will. */
-  readonly step: 'releasing' | 'withdrawn' | 'released';
-  readonly uuid: string;
-  readonly xml: string;
-  /** The definition for its next boot, if that differs. */
-  readonly next?: string;
-  /** A definition from before `falcon protect` that cannot be used, and the file to keep it in. */
-  readonly original?: { readonly xml: string; readonly path: string };
-  readonly autostart: boolean;
-  /** The empty images to make for disks that were pending. */
-  readonly blanks?: readonly { readonly path: string; readonly bytes: number }[];
-  /** Second names of the replica's files, where libvirt can reach them. It gives its QEMU all but the firmware, which is public. */
-  readonly links: readonly { readonly from: string; readonly to: string; readonly isPublic?: true }[];
-}
-
-/** `adopting`: the domain's own disks are the newest. Removing this record hands the VM to Falcon. */
-export type Handover = { readonly step: 'adopting' } | Release;
+import type { Handover, Release } from '../../state/handover-schema.js';
+import { nodeFile, readState, writeState } from '../../state/node-files.js';
 
 /** The cluster as the replica of a node on this machine has it. */
 export function replicaPlace(place: ClusterPlace, { name, ssh }: NodeConfig): ClusterPlace {
@@ -41,17 +24,21 @@ export function replicaPlace(place: ClusterPlace, { name, ssh }: NodeConfig): Cl
   return delivered ? { ...place, directory: join(hostedClusters, place.config.cluster) } : place;
 }
 
+function directoryOf(place: ClusterPlace, node: NodeConfig): string {
+  return nodePaths(replicaPlace(place, node).directory, node.name).directory;
+}
+
 function pathOf(place: ClusterPlace, node: NodeConfig): string {
-  return nodePaths(replicaPlace(place, node).directory, node.name).handover;
+  return nodeFile(directoryOf(place, node), 'handover');
 }
 
 /** Errors: CONFIG_UNREADABLE. */
 export function readHandover(place: ClusterPlace, node: NodeConfig): Handover | null {
-  return readRecord(pathOf(place, node), (value): value is Handover => isRecord(value) && 'step' in value);
+  return readState(directoryOf(place, node), 'handover');
 }
 
 export function writeHandover(place: ClusterPlace, node: NodeConfig, handover: Handover): void {
-  replaceFile(pathOf(place, node), `${JSON.stringify(handover)}\n`);
+  writeState(directoryOf(place, node), 'handover', handover);
 }
 
 export function removeHandover(place: ClusterPlace, node: NodeConfig): void {

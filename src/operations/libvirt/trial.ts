@@ -15,8 +15,8 @@ import { cardsOf, type QemuVmConfig } from '../../api/config/vm-config.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
 import { mebibyte } from '../../lib/disks.js';
 import { devicesOf, type Settings } from '../../lib/domain.js';
+import type { Release } from '../../state/handover-schema.js';
 import { machineOf } from './domain-machine.js';
-import type { Release } from './handover.js';
 
 /** How the machine that libvirt would make differs from the one that the guest runs on. Errors: LIBVIRT_FAILED. */
 export async function machineDifferences(libvirt: Libvirt, xml: string, vm: QemuVmConfig): Promise<string[]> {

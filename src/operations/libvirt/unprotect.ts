@@ -53,6 +53,7 @@ import { userOf } from '../../lib/processes.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { waitUntil } from '../../lib/time.js';
 import { libvirtTpmFile, swtpmFileOf } from '../../lib/tpm-state.js';
+import type { Release } from '../../state/handover-schema.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { retireHost } from '../lifecycle/retire.js';
 import { transferLeadership } from '../lifecycle/transfer-leader.js';
@@ -69,7 +70,6 @@ import {
   approveRelease,
   lockDomain,
   readHandover,
-  type Release,
   removeApproval,
   removeHandover,
   replicaPlace,

@@ -4,13 +4,12 @@
  * write until a clean stop has fsynced the log. It describes how the log was written, regardless of the
  * configuration at the next start.
  */
-import { fsyncSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { errnoOf } from '../../lib/errors.js';
-import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
-import { openFile } from '../../lib/open-file.js';
-import { Serial } from '../../lib/serial.js';
+import { errnoOf } from '../lib/errors.js';
+import { replaceFile, replaceFileAsync, syncDirectory } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 
 const words = { forced: 'forced\n', written: 'written\n' } as const;
 
@@ -30,6 +29,10 @@ export class ForcedLog {
     this.whole = this.said === null ? otherwise() : this.said === words.forced;
   }
 
+  get isMarked(): boolean {
+    return this.said !== null;
+  }
+
   get isMarkedUnforced(): boolean {
     return this.said === words.written;
   }
@@ -47,7 +50,7 @@ export class ForcedLog {
   /** Fsyncs the log. It must have no writer, and any loss must already be recorded in the hard state. */
   force(): void {
     if (this.said === words.forced) return;
-    for (const file of readdirSync(this.directory)) force(join(this.directory, file));
+    for (const file of readdirSync(this.directory)) syncDirectory(join(this.directory, file));
     replaceFile(this.path, words.forced);
     this.said = words.forced;
   }
@@ -71,9 +74,4 @@ export class ForcedLog {
       this.said = word;
     });
   }
-}
-
-function force(path: string): void {
-  using file = openFile(path, 'r');
-  fsyncSync(file.fd);
 }
