@@ -19,6 +19,24 @@ function inPattern(selector, message, assertions = 'match|resolveMatch|has|hasSt
   ].map((one) => ({ selector: one, message }));
 }
 
+const restricted = [
+  { selector: 'ExportDefaultDeclaration', message: 'Exports have names.' },
+  { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
+  ...inPattern('ArrayExpression[elements.length=0]', '[] matches any array. Use { length: 0 }.'),
+  ...inPattern(
+    'Literal:matches([value=/^PROTECTED/], [regex.pattern=/^PROTECTED/])',
+    'That matches UNPROTECTED too. Anchor a regular expression.',
+    'match|resolveMatch',
+  ),
+];
+
+const release =
+  'CallExpression:matches([callee.name=/^(closeSync|rmSync|clearTimeout|clearInterval)$/], [callee.property.name=/^(close|destroy|dispose|kill|release|remove|removeEventListener)$/])';
+const releaseInFinally = {
+  selector: `TryStatement > .finalizer > :last-child:not(IfStatement) ${release}:not(.finalizer :function *)`,
+  message: 'Declare it with `using`, or with `onExit`.',
+};
+
 export default tseslint.config(
   { ignores: ['dist/', 'build/', 'node_modules/', '.tap/'] },
   {
@@ -41,24 +59,10 @@ export default tseslint.config(
         'error',
         { allowNumber: true, allowBoolean: true, allowNullish: true },
       ],
-      'no-restricted-syntax': [
-        'error',
-        { selector: 'ExportDefaultDeclaration', message: 'Exports have names.' },
-        { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
-        {
-          selector:
-            "TryStatement > .finalizer[body.length=1] > ExpressionStatement > CallExpression:matches([callee.name=/^clear(Timeout|Interval)$/], [callee.object.name='interrupt'])",
-          message: 'Declare it with `using`.',
-        },
-        ...inPattern('ArrayExpression[elements.length=0]', '[] matches any array. Use { length: 0 }.'),
-        ...inPattern(
-          'Literal:matches([value=/^PROTECTED/], [regex.pattern=/^PROTECTED/])',
-          'That matches UNPROTECTED too. Anchor a regular expression.',
-          'match|resolveMatch',
-        ),
-      ],
+      'no-restricted-syntax': ['error', ...restricted],
     },
   },
+  { files: ['src/**/*.ts'], rules: { 'no-restricted-syntax': ['error', ...restricted, releaseInFinally] } },
   {
     // The page brings the DOM's declarations into the one TypeScript project, where they would hide a missing variable.
     files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts', 'tools/**/*.ts'],

@@ -16,6 +16,7 @@ import { dirname, join } from 'node:path';
 
 import type { HardState } from '../consensus/types.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 import type { FileHandle, FileSystem } from '../ports/file-system.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
 import { nodeFile } from '../state/node-files.js';
@@ -72,12 +73,11 @@ export function createHardState(
   try {
     fileSystem.remove(unfinished);
     const file = fileSystem.open(unfinished, 'create');
-    try {
+    {
+      using _ = onExit(() => fileSystem.close(file));
       const bytes = encode({ generation: 1, identity, state });
       for (const offset of slotOffsets) writeAll(fileSystem, file, bytes, offset);
       fileSystem.sync(file);
-    } finally {
-      fileSystem.close(file);
     }
     fileSystem.link(unfinished, path);
     fileSystem.remove(unfinished);

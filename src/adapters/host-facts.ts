@@ -19,6 +19,7 @@ import type { Bridge } from '../lib/bridge-port.js';
 import { swtpmProgram } from '../lib/bundled.js';
 import { version } from '../lib/formats.js';
 import { nodeNeeded } from '../lib/node-version.js';
+import { onExit } from '../lib/on-exit.js';
 import { readTrimmed } from '../lib/optional-file.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
@@ -208,18 +209,17 @@ function measureForces(directory: string): number[] {
   } catch {
     return [];
   }
-  try {
-    const block = Buffer.alloc(forcedBytes, 1);
-    return Array.from({ length: forces }, () => {
-      writeSync(file, block);
-      const before = monotonicMs();
-      fdatasyncSync(file);
-      return monotonicMs() - before;
-    }).sort((a, b) => a - b);
-  } finally {
+  using _ = onExit(() => {
     closeSync(file);
     rmSync(path, { force: true });
-  }
+  });
+  const block = Buffer.alloc(forcedBytes, 1);
+  return Array.from({ length: forces }, () => {
+    writeSync(file, block);
+    const before = monotonicMs();
+    fdatasyncSync(file);
+    return monotonicMs() - before;
+  }).sort((a, b) => a - b);
 }
 
 function synchronised(): boolean | null {

@@ -15,27 +15,25 @@ import { type LanRecord, readLanRecord } from '../api/directory/lan-record.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 
 /** Returns how many entries were stale. Throws the kernel's error. */
 export function clearConntrack({ addresses, isPrimary }: Omit<LanRecord, 'view'>): number {
   if (!tracksConnections()) return 0;
   const socket = withNativeErrors(() => loadNative().netfilterSocket());
-  try {
-    const conntrack = new Conntrack(socket);
-    let cleared = 0;
-    for (const connection of conntrack.connectionsOf(new Set(addresses))) {
-      const expires = !isPrimary && connection.timeoutSeconds > bounds.staleConnectionSeconds;
-      // The handshake may have completed elsewhere. Every later segment would be invalid.
-      if (connection.isOpening) conntrack.remove(connection);
-      else if (expires) conntrack.forgetWindow(connection, bounds.staleConnectionSeconds);
-      else if (connection.checksWindow) conntrack.forgetWindow(connection, null);
-      else continue;
-      cleared++;
-    }
-    return cleared;
-  } finally {
-    closeSync(socket);
+  using _ = onExit(() => closeSync(socket));
+  const conntrack = new Conntrack(socket);
+  let cleared = 0;
+  for (const connection of conntrack.connectionsOf(new Set(addresses))) {
+    const expires = !isPrimary && connection.timeoutSeconds > bounds.staleConnectionSeconds;
+    // The handshake may have completed elsewhere. Every later segment would be invalid.
+    if (connection.isOpening) conntrack.remove(connection);
+    else if (expires) conntrack.forgetWindow(connection, bounds.staleConnectionSeconds);
+    else if (connection.checksWindow) conntrack.forgetWindow(connection, null);
+    else continue;
+    cleared++;
   }
+  return cleared;
 }
 
 /** Follows the daemon's record at `path`, without keeping this process alive. */

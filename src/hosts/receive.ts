@@ -5,6 +5,7 @@ import { join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 import { arriving, makeUnpacking } from './requests.js';
 import { requireHarmless, requirePlainFiles } from './restricted.js';
 import { ArrivingDisks } from './storage.js';
@@ -12,13 +13,12 @@ import { ArrivingDisks } from './storage.js';
 /** Nothing that was refused or cut short is left for `accept`. Errors: those of unpack and requireHarmless. */
 export async function receive(cluster: string, restricted: boolean): Promise<void> {
   const staging = makeUnpacking(cluster);
-  try {
+  {
+    using _ = onExit(() => rmSync(staging, { recursive: true, force: true }));
     const folder = await unpack(staging, (unpacked) => {
       if (restricted) requireHarmless(unpacked, cluster);
     });
     renameSync(folder, arriving(cluster));
-  } finally {
-    rmSync(staging, { recursive: true, force: true });
   }
   // The sender deletes its files next, so these must survive a power cut.
   execFileSync('sync', ['--file-system', arriving(cluster)]);

@@ -8,6 +8,7 @@ import { createHardState } from '../adapters/hard-state.js';
 import { nodePaths, writeConfig } from '../api/directory/cluster.js';
 import type { ClusterConfig } from '../api/config/config.js';
 import { newSecret, writeSecret } from '../api/directory/secret.js';
+import { onExit } from '../lib/on-exit.js';
 import { deliver, handOver } from './delivery.js';
 import { Permit } from './permit.js';
 
@@ -23,20 +24,17 @@ export async function relocate(
     incarnation: node.incarnation + 1,
   }));
   const place = { directory: mkdtempSync(join(tmpdir(), 'falcon-')), config: { ...config, nodes } };
-  try {
-    writeSecret(place.directory, newSecret());
-    for (const node of nodes) {
-      const { name } = node;
-      const paths = nodePaths(place.directory, name);
-      mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
-      createHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: name });
-      // It must not start there before the manager permits it.
-      new Permit(place, node).withhold();
-    }
-    writeConfig(place.directory, place.config);
-    await deliver(place, nodes);
-    await handOver(place, nodes);
-  } finally {
-    rmSync(place.directory, { recursive: true, force: true });
+  using _ = onExit(() => rmSync(place.directory, { recursive: true, force: true }));
+  writeSecret(place.directory, newSecret());
+  for (const node of nodes) {
+    const { name } = node;
+    const paths = nodePaths(place.directory, name);
+    mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
+    createHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: name });
+    // It must not start there before the manager permits it.
+    new Permit(place, node).withhold();
   }
+  writeConfig(place.directory, place.config);
+  await deliver(place, nodes);
+  await handOver(place, nodes);
 }

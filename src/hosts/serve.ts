@@ -7,6 +7,7 @@ import { isRecord } from '../api/schema.js';
 import { bounds } from '../lib/bounds.js';
 import { ChunkReader } from '../lib/chunk-reader.js';
 import { formatError } from '../lib/errors.js';
+import { onExitAsync } from '../lib/on-exit.js';
 import { DiskSession } from './disk-session.js';
 import { effectOf } from './effects.js';
 import { hostRequests, type HostHandlers, type HostParams } from './host-requests.js';
@@ -45,19 +46,16 @@ export class ServedSession {
   /** Returns when the input has ended, and the lock with it. Errors: those of an input that cannot be framed. */
   async serve(handlers: Partial<HostHandlers>, input: Readable, output: Writable): Promise<void> {
     const reader = new ChunkReader(input);
-    try {
-      for (let line; (line = await reader.line(bounds.adminLineMaxBytes)) !== null;) {
-        let request: Request;
-        try {
-          request = parseRequest(line);
-        } catch (error) {
-          sendMessage(output, errorReply(null, error));
-          continue;
-        }
-        void this.answer(handlers, { ...request, params: await readContent(reader, request.params) }, output);
+    await using _ = onExitAsync(() => this.lock.end('the connection has ended'));
+    for (let line; (line = await reader.line(bounds.adminLineMaxBytes)) !== null;) {
+      let request: Request;
+      try {
+        request = parseRequest(line);
+      } catch (error) {
+        sendMessage(output, errorReply(null, error));
+        continue;
       }
-    } finally {
-      await this.lock.end('the connection has ended');
+      void this.answer(handlers, { ...request, params: await readContent(reader, request.params) }, output);
     }
   }
 

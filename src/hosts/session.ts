@@ -3,6 +3,7 @@ import { errorFrom, parseReply } from '../api/admin/protocol.js';
 import type { RequestSpec } from '../api/admin/request-table.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 import { monotonicMs } from '../lib/time.js';
 import { Channel } from './channel.js';
 import { effectOf } from './effects.js';
@@ -57,23 +58,21 @@ export class HostSession {
     const channel = (this.channel ??= this.open());
     const [id, reply] = [this.next++, Promise.withResolvers<unknown>()];
     const abort = (): void => reply.reject(asFalconError(signal?.reason));
-    const timer = setTimeout(
+    using _timer = setTimeout(
       () => reply.reject(new FalconError('DAEMON_TIMEOUT', `${this.destination}, ${timeoutMs} ms`)),
       timeoutMs + bounds.sshConnectMs,
     );
     signal?.addEventListener('abort', abort);
     this.waiting.set(id, reply);
     channel.setAwaited(true);
-    try {
-      const isPacked = (hostRequests[method] as RequestSpec | undefined)?.isPacked;
-      sendMessage(channel.input, { id, method, params: { ...params, lock } }, isPacked);
-      return (await reply.promise) as HostResult<Method>;
-    } finally {
-      clearTimeout(timer);
+    using _ = onExit(() => {
       signal?.removeEventListener('abort', abort);
       this.waiting.delete(id);
       if (this.waiting.size === 0) this.channel?.setAwaited(false);
-    }
+    });
+    const isPacked = (hostRequests[method] as RequestSpec | undefined)?.isPacked;
+    sendMessage(channel.input, { id, method, params: { ...params, lock } }, isPacked);
+    return (await reply.promise) as HostResult<Method>;
   }
 
   /** Open requests fail. The next request connects again. */

@@ -8,6 +8,7 @@ import type { NodeConfig } from '../api/config/config.js';
 import { type ClusterPlace, disksFolder, loadConfig, nodePaths } from '../api/directory/cluster.js';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 import { orNull } from '../lib/optional-file.js';
 import { requirePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
@@ -67,10 +68,9 @@ export class ArrivingDisks {
   async receive(fill: (staging: string) => Promise<string>): Promise<void> {
     this.discard();
     const staging = makeStorageFolder(this.place, this.node, '.unpacking')!;
-    try {
+    {
+      using _ = onExit(() => rmSync(staging, { recursive: true, force: true }));
       renameSync(await fill(staging), `${this.folder}.arriving`);
-    } finally {
-      rmSync(staging, { recursive: true, force: true });
     }
     execFileSync('sync', ['--file-system', `${this.folder}.arriving`]);
   }

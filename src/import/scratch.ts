@@ -24,6 +24,10 @@ export class Scratch {
     }
   }
 
+  [Symbol.dispose](): void {
+    this.remove();
+  }
+
   remove(): void {
     if (this.root !== null) rmSync(this.root, { recursive: true, force: true });
     this.root = null;

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, messageOf } from '../lib/errors.js';
+import { onExitAsync } from '../lib/on-exit.js';
 import { keepTail } from '../lib/processes.js';
 import type { StepStatus } from '../lib/step-status.js';
 import type { Progress } from '../lib/progress.js';
@@ -58,24 +59,22 @@ export async function streamTool(
     child.once('error', resolve);
     child.once('close', resolve);
   });
-  const watch = setInterval(() => {
+  using _watch = setInterval(() => {
     if (progress.interrupt.signal === null) progress.report(status());
     else child.kill('SIGKILL');
   }, bounds.pollMs);
-  try {
-    for await (const chunk of child.stdout) consume(chunk as Buffer);
-    const code = await ended;
-    progress.interrupt.check();
-    if (errnoOf(code) === 'ENOENT' || code === notFoundExit)
-      refuse(`${program} is missing: install the package ${packages[program]}`);
-    if (code instanceof Error) refuse(`${program}: ${messageOf(code)}`, code);
-    const [first = ''] = errors().trim().split('\n');
-    return { code, complaint: first.trim() || `${program} ended with ${code ?? child.signalCode}` };
-  } finally {
-    clearInterval(watch);
+  await using _ = onExitAsync(async () => {
     child.kill('SIGKILL');
     await ended;
-  }
+  });
+  for await (const chunk of child.stdout) consume(chunk as Buffer);
+  const code = await ended;
+  progress.interrupt.check();
+  if (errnoOf(code) === 'ENOENT' || code === notFoundExit)
+    refuse(`${program} is missing: install the package ${packages[program]}`);
+  if (code instanceof Error) refuse(`${program}: ${messageOf(code)}`, code);
+  const [first = ''] = errors().trim().split('\n');
+  return { code, complaint: first.trim() || `${program} ended with ${code ?? child.signalCode}` };
 }
 
 /** Collects its output. Errors: IMAGE_UNUSABLE, also if there is too much of it; INTERRUPTED. */

@@ -9,6 +9,7 @@ import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { ArchiveFormat, Compression } from '../lib/file-kinds.js';
+import { onExit } from '../lib/on-exit.js';
 import { formatBytes } from '../lib/units.js';
 import type { Progress } from '../lib/progress.js';
 import { refuse } from './refusal.js';
@@ -164,14 +165,11 @@ async function save(
     }
     size += chunk.length;
   };
-  try {
-    const { code, complaint } = await streamTool({ ...call, status }, progress, consume);
-    if (code !== 0) refuse(`${target.label} is damaged or incomplete: ${complaint}`);
-    writing(target, () => ftruncateSync(file, size));
-    return size;
-  } finally {
-    closeSync(file);
-  }
+  using _ = onExit(() => closeSync(file));
+  const { code, complaint } = await streamTool({ ...call, status }, progress, consume);
+  if (code !== 0) refuse(`${target.label} is damaged or incomplete: ${complaint}`);
+  writing(target, () => ftruncateSync(file, size));
+  return size;
 }
 
 function writeAll(file: number, block: Buffer, position: number): void {

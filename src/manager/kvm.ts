@@ -11,6 +11,7 @@ import { HostSession } from '../hosts/session.js';
 import { sshPort } from '../hosts/ssh.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
+import { onExit } from '../lib/on-exit.js';
 import { speaksForAll, stateOf } from './member-state.js';
 import {
   type HostProvider,
@@ -41,13 +42,10 @@ export class KvmHosts implements HostProvider, VmProvider {
   async health({ reach }: HostRecord, signal: AbortSignal): Promise<string | null> {
     const late = (): void => this.noteSilence(reach);
     signal.addEventListener('abort', late, { once: true });
-    try {
-      const { boot } = await this.session(reach).request('health', {}, bounds.adminRequestMs);
-      this.silences.delete(reach);
-      return boot;
-    } finally {
-      signal.removeEventListener('abort', late);
-    }
+    using _ = onExit(() => signal.removeEventListener('abort', late));
+    const { boot } = await this.session(reach).request('health', {}, bounds.adminRequestMs);
+    this.silences.delete(reach);
+    return boot;
   }
 
   async activity({ address, reach }: HostRecord, neighbour: HostRecord): Promise<Activity> {

@@ -18,6 +18,7 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import {
   addFilter,
   allowRelease,
@@ -151,11 +152,8 @@ export class ArchiveSnapshot {
 
   private async clear(): Promise<void> {
     for (const server of this.servers.splice(0)) server.kill();
-    try {
-      await removeFilters(this.monitor, this.names);
-    } finally {
-      rmSync(this.files.directory, { recursive: true, force: true });
-    }
+    using _ = onExit(() => rmSync(this.files.directory, { recursive: true, force: true }));
+    await removeFilters(this.monitor, this.names);
   }
 
   private async prepare(disk: GuestDisk): Promise<FilteredDisk> {

@@ -17,6 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { ChunkReader } from '../../lib/chunk-reader.js';
 import { mebibyte } from '../../lib/disks.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
+import { onExitAsync } from '../../lib/on-exit.js';
 import type { Range } from './archive-filter.js';
 import { type ChunkDigests, DeltaReference, type DeltaSource } from './delta-reference.js';
 import type { ImageWriter } from './image-writer.js';
@@ -204,29 +205,28 @@ export async function receiveBackup(stream: AsyncIterable<Buffer>, receiver: Bac
   receiver.begin(head);
   const writers: ImageWriter[] = [];
   const reference = receiver.deltas && new DeltaReference(receiver.deltas);
-  try {
-    for (const [file, bytes] of head.sizes.entries()) writers.push(await receiver.open(file, bytes));
-    for (let received = 0; ; receiver.onProgress(received)) {
-      const expected = reader.digest();
-      const { type, file, offset, payload } = await reader.next();
-      if (type === frameTypes.end && payload.equals(expected)) break;
-      if (type === frameTypes.end) throw damaged('its checksum does not match');
-      const writer = writers[file];
-      const isOfDelta = type === frameTypes.ask || type === frameTypes.delta;
-      if (isOfDelta && reference === undefined) throw damaged('it has deltas');
-      const bytes = type === frameTypes.delta ? await reference!.apply(file, offset, payload) : payload;
-      if (writer === undefined || offset + bytes.length > head.sizes[file]!)
-        throw damaged('a write is out of bounds');
-      if (bytes.length === 0) continue;
-      if (type === frameTypes.ask) await reference!.answer(file, { start: offset, length: bytes.length });
-      else if (type === frameTypes.zeros) await writer.zero(offset, bytes.length);
-      else await writer.write(offset, bytes).then(() => (received += bytes.length));
-    }
-    for (const writer of writers) await writer.finish();
-  } finally {
+  await using _ = onExitAsync(async () => {
     reference?.release();
     for (const writer of writers) await writer.release();
+  });
+  for (const [file, bytes] of head.sizes.entries()) writers.push(await receiver.open(file, bytes));
+  for (let received = 0; ; receiver.onProgress(received)) {
+    const expected = reader.digest();
+    const { type, file, offset, payload } = await reader.next();
+    if (type === frameTypes.end && payload.equals(expected)) break;
+    if (type === frameTypes.end) throw damaged('its checksum does not match');
+    const writer = writers[file];
+    const isOfDelta = type === frameTypes.ask || type === frameTypes.delta;
+    if (isOfDelta && reference === undefined) throw damaged('it has deltas');
+    const bytes = type === frameTypes.delta ? await reference!.apply(file, offset, payload) : payload;
+    if (writer === undefined || offset + bytes.length > head.sizes[file]!)
+      throw damaged('a write is out of bounds');
+    if (bytes.length === 0) continue;
+    if (type === frameTypes.ask) await reference!.answer(file, { start: offset, length: bytes.length });
+    else if (type === frameTypes.zeros) await writer.zero(offset, bytes.length);
+    else await writer.write(offset, bytes).then(() => (received += bytes.length));
   }
+  for (const writer of writers) await writer.finish();
 }
 
 function damaged(why: string): FalconError {

@@ -4,6 +4,7 @@ import { existsSync, readFileSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { orNull } from '../../lib/optional-file.js';
 import { keepTail, says } from '../../lib/processes.js';
 import { sleep, waitUntil } from '../../lib/time.js';
@@ -48,15 +49,12 @@ export class BackupTool {
 
   /** Waits for its exit, and calls `watch` meanwhile. Errors: BACKUP_FAILED; what `watch` throws, which kills it. */
   async finish(watch: () => Promise<void> | void = () => undefined): Promise<void> {
-    try {
-      for (;;) {
-        const failure = await Promise.race([this.ended, sleep(watchEveryMs)]);
-        if (failure === null) return;
-        if (typeof failure === 'string') throw new FalconError('BACKUP_FAILED', failure);
-        await watch();
-      }
-    } finally {
-      this.kill();
+    using _ = onExit(() => this.kill());
+    for (;;) {
+      const failure = await Promise.race([this.ended, sleep(watchEveryMs)]);
+      if (failure === null) return;
+      if (typeof failure === 'string') throw new FalconError('BACKUP_FAILED', failure);
+      await watch();
     }
   }
 

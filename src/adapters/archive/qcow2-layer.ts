@@ -6,6 +6,8 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
+import { onExit } from '../../lib/on-exit.js';
+import { openFile } from '../../lib/open-file.js';
 import type { Range } from './archive-filter.js';
 import { decompressFrame } from './zstd-frame.js';
 
@@ -180,12 +182,8 @@ function isSupported(header: Buffer): boolean {
 export function backingOf(image: string | null): string | null {
   if (image === null) return null;
   const cluster = Buffer.alloc(64 * 1024);
-  const file = openSync(image, 'r');
-  try {
-    readSync(file, cluster, 0, cluster.length, 0);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(image, 'r');
+  readSync(file.fd, cluster, 0, cluster.length, 0);
   const [offset, length] = [
     Number(cluster.readBigUInt64BE(field.backingOffset)),
     cluster.readUInt32BE(field.backingLength),
@@ -209,12 +207,11 @@ export async function withLayers<T>(
   work: (layers: Qcow2Layer[]) => Promise<T>,
 ): Promise<T> {
   const layers: Qcow2Layer[] = [];
-  try {
-    for (const path of paths) layers.push(new Qcow2Layer(path));
-    if (layers.some(({ clusterBytes }) => clusterBytes !== layers[0]!.clusterBytes))
-      throw new FalconError('BACKUP_INVALID', `the backing files of ${paths[0]} have another cluster size`);
-    return await work(layers);
-  } finally {
+  using _ = onExit(() => {
     for (const layer of layers) layer.close();
-  }
+  });
+  for (const path of paths) layers.push(new Qcow2Layer(path));
+  if (layers.some(({ clusterBytes }) => clusterBytes !== layers[0]!.clusterBytes))
+    throw new FalconError('BACKUP_INVALID', `the backing files of ${paths[0]} have another cluster size`);
+  return await work(layers);
 }

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf } from '../../lib/errors.js';
+import { onExitAsync } from '../../lib/on-exit.js';
 import { signal } from '../../lib/processes.js';
 import { formatDuration } from '../../lib/units.js';
 import type { SnapshotFiles } from './snapshot-files.js';
@@ -78,12 +79,9 @@ export class SnapshotGuard {
 /** Also if another process has it open. */
 async function free(path: string): Promise<void> {
   const handle = await unlessMissing(open(path, 'r+'));
-  try {
-    await rm(path, { force: true });
-    await handle?.truncate();
-  } finally {
-    await handle?.close();
-  }
+  await using _ = onExitAsync(() => handle?.close());
+  await rm(path, { force: true });
+  await handle?.truncate();
 }
 
 function unlessMissing<T>(work: Promise<T>): Promise<T | null> {

@@ -1,12 +1,13 @@
 /** Recovery from the redo journal of a passive backup's disks. native/pages/disk_journal.h writes it and defines its layout. */
 import { spawnSync } from 'node:child_process';
-import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { existsSync, fsyncSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { access, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import type { DiskPlace } from '../../lib/disks.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { forceFile } from '../../lib/forced-file.js';
+import { openFile } from '../../lib/open-file.js';
 import { crc32c } from '../../wire/crc32c.js';
 
 const magic = 0x314a4c46;
@@ -121,13 +122,10 @@ function decode(bytes: Buffer): JournalRecord | null {
 }
 
 function withFile<T>(path: string, flags: 'r' | 'r+', work: (file: number) => T): T {
-  let file: number | null = null;
   try {
-    file = openSync(path, flags);
-    return work(file);
+    using file = openFile(path, flags);
+    return work(file.fd);
   } catch (error) {
     throw new FalconError('DISK_FAILED', `${path}: ${messageOf(error)}`, { cause: error });
-  } finally {
-    if (file !== null) closeSync(file);
   }
 }

@@ -6,12 +6,13 @@
  * what the guest has written last. A device that was rolled back to a snapshot lacks the newest of those.
  */
 import { createHash, subtle } from 'node:crypto';
-import { type BigIntStats, closeSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
+import { type BigIntStats, readFileSync, readSync, statSync } from 'node:fs';
 import { type FileHandle, open, stat } from 'node:fs/promises';
 
 import { bounds } from '../../lib/bounds.js';
 import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { openFile } from '../../lib/open-file.js';
 import type { FileState } from '../../ports/disk-notes.js';
 import type { Fingerprint, Sample } from '../../state/disk-schemas.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
@@ -103,14 +104,11 @@ export function isSameId(one: string, other: string): boolean {
 
 /** Errors: DISK_FAILED. */
 export function withImage<Result>(path: string, work: (file: number) => Result): Result {
-  let file: number | null = null;
   try {
-    file = openSync(path, 'r');
-    return work(file);
+    using file = openFile(path, 'r');
+    return work(file.fd);
   } catch (error) {
     throw new FalconError('DISK_FAILED', `${path}: ${messageOf(error)}`, { cause: error });
-  } finally {
-    if (file !== null) closeSync(file);
   }
 }
 

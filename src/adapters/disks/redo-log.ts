@@ -25,6 +25,7 @@ import { dirname, join } from 'node:path';
 import type { DiskLayout } from '../../guest/record.js';
 import { type DiskPlace, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import { syncDirectory, writeForced } from '../../lib/forced-file.js';
+import { onExit } from '../../lib/on-exit.js';
 import { openFile } from '../../lib/open-file.js';
 import type { UpdateRecord } from '../../state/disk-schemas.js';
 import { nodeFile, readState, writeState } from '../../state/node-files.js';
@@ -223,18 +224,15 @@ function* readLog(disk: DiskPlace): Generator<PageWrite> {
 /** The image's present bytes, wherever the log has data and the image may have a hole. */
 function* possibleHoles(disk: DiskPlace): Generator<PageWrite> {
   const [image, blockBytes] = [openSync(disk.path, 'r'), 4096];
-  try {
-    for (const write of readLog(disk)) {
-      if (!('content' in write)) continue;
-      const present = readPadded(image, write.offset, write.content.length);
-      const blocks = Array.from({ length: Math.ceil(present.length / blockBytes) }, (_, index) =>
-        present.subarray(index * blockBytes, (index + 1) * blockBytes),
-      );
-      if (blocks.some((block) => block.equals(zeros.subarray(0, block.length))))
-        yield { offset: write.offset, content: present };
-    }
-  } finally {
-    closeSync(image);
+  using _ = onExit(() => closeSync(image));
+  for (const write of readLog(disk)) {
+    if (!('content' in write)) continue;
+    const present = readPadded(image, write.offset, write.content.length);
+    const blocks = Array.from({ length: Math.ceil(present.length / blockBytes) }, (_, index) =>
+      present.subarray(index * blockBytes, (index + 1) * blockBytes),
+    );
+    if (blocks.some((block) => block.equals(zeros.subarray(0, block.length))))
+      yield { offset: write.offset, content: present };
   }
 }
 

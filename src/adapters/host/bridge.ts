@@ -17,6 +17,7 @@ import {
   whyNoPort,
 } from '../../lib/bridge-port.js';
 import { asFalconError, errnoOf, FalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { says } from '../../lib/processes.js';
 import { innerPorts, SpanningTree } from './spanning-tree.js';
 
@@ -215,14 +216,11 @@ export async function onNetwork<T>(port: string, work: (device: string) => Promi
   const tap = `probe${randomBytes(4).toString('hex')}`;
   const { mtu } = links().find(({ ifname }) => ifname === parsePort(port).bridge) ?? { mtu: 1500 };
   ip('link', 'add', tap, 'address', highAddress(), 'type', 'veth', 'peer', 'name', `${tap}p`);
-  try {
-    attach({ tap, bridge: port, mtu, learning: true }, kind);
-    ip('link', 'set', `${tap}p`, 'up');
-    await new SpanningTree().awaitForwarding([tap], () => undefined);
-    return await work(`${tap}p`);
-  } finally {
-    remove(tap);
-  }
+  using _ = onExit(() => remove(tap));
+  attach({ tap, bridge: port, mtu, learning: true }, kind);
+  ip('link', 'set', `${tap}p`, 'up');
+  await new SpanningTree().awaitForwarding([tap], () => undefined);
+  return await work(`${tap}p`);
 }
 
 /** Makes a veth pair with one end on the bridge, and the other, of the same name, in `netns`. Errors: TAP_OPEN. */

@@ -6,6 +6,7 @@ import { closeSync, readSync, writeSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { says } from '../../lib/processes.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import { loadNative, withNativeErrors } from '../addon/native.js';
@@ -88,33 +89,32 @@ export async function askGuest(
     return sockets.at(-1)!;
   };
   const addressAt = (frame: Buffer, offset: number): string => frame.subarray(offset, offset + 4).join('.');
-  try {
-    // Each has its own buffer, so a busy guest's traffic displaces no reply.
-    const [arp, ipv4] = [open(etherTypes.arp), learns === null ? null : open(etherTypes.ipv4)];
-    const known = new Set(candidates);
-    let queue: string[] = [];
-    let repeatAt = 0;
-    const learn = (address: string): void => {
-      if (learns?.(address) !== true) return;
-      known.add(address);
-      if (!queue.slice(0, bounds.guestProbeBatch).includes(address)) queue.unshift(address);
-    };
-    for (const end = monotonicMs() + limitMs; monotonicMs() < end;) {
-      if (queue.length === 0 && monotonicMs() >= repeatAt)
-        [queue, repeatAt] = [[...known], monotonicMs() + bounds.guestProbeRepeatMs];
-      for (const address of queue.splice(0, bounds.guestProbeBatch))
-        unlessBusy(() => writeSync(arp, probeFor(address, tap)));
-      await sleep(bounds.pollMs);
-      for (const frame of framesOf(arp)) {
-        const sender = addressAt(frame, at.sender);
-        const isForTap = frame.subarray(0, at.source).equals(macBytes(tap.mac));
-        if (frame.readUInt16BE(at.operation) === arpReply && isForTap && known.has(sender)) return sender;
-        learn(sender);
-      }
-      for (const frame of ipv4 === null ? [] : framesOf(ipv4)) learn(addressAt(frame, at.ipSource));
-    }
-    return null;
-  } finally {
+  using _ = onExit(() => {
     for (const socket of sockets) closeSync(socket);
+  });
+  // Each has its own buffer, so a busy guest's traffic displaces no reply.
+  const [arp, ipv4] = [open(etherTypes.arp), learns === null ? null : open(etherTypes.ipv4)];
+  const known = new Set(candidates);
+  let queue: string[] = [];
+  let repeatAt = 0;
+  const learn = (address: string): void => {
+    if (learns?.(address) !== true) return;
+    known.add(address);
+    if (!queue.slice(0, bounds.guestProbeBatch).includes(address)) queue.unshift(address);
+  };
+  for (const end = monotonicMs() + limitMs; monotonicMs() < end;) {
+    if (queue.length === 0 && monotonicMs() >= repeatAt)
+      [queue, repeatAt] = [[...known], monotonicMs() + bounds.guestProbeRepeatMs];
+    for (const address of queue.splice(0, bounds.guestProbeBatch))
+      unlessBusy(() => writeSync(arp, probeFor(address, tap)));
+    await sleep(bounds.pollMs);
+    for (const frame of framesOf(arp)) {
+      const sender = addressAt(frame, at.sender);
+      const isForTap = frame.subarray(0, at.source).equals(macBytes(tap.mac));
+      if (frame.readUInt16BE(at.operation) === arpReply && isForTap && known.has(sender)) return sender;
+      learn(sender);
+    }
+    for (const frame of ipv4 === null ? [] : framesOf(ipv4)) learn(addressAt(frame, at.ipSource));
   }
+  return null;
 }

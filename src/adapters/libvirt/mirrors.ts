@@ -11,6 +11,7 @@ import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { readPidFile, signal } from '../../lib/processes.js';
 import { sleep } from '../../lib/time.js';
 import { giveToQemu, privateSocketOf } from './domain-sockets.js';
@@ -72,6 +73,10 @@ async function attachImage(domain: Domain, path: string, id: string): Promise<vo
   const named = await privateSocketOf(domain);
   const directory = mkdtempSync('/dev/shm/falcon-nbd-');
   const [address, pidFile] = [named?.path ?? join(directory, 'socket'), join(directory, 'pid')];
+  using _ = onExit(() => {
+    rmSync(address, { force: true });
+    rmSync(directory, { recursive: true, force: true });
+  });
   try {
     serveImage(path, address, pidFile);
     if (named === null) {
@@ -89,9 +94,6 @@ async function attachImage(domain: Domain, path: string, id: string): Promise<vo
     const pid = readPidFile(pidFile);
     if (pid !== null) signal(pid, 'SIGTERM');
     throw error;
-  } finally {
-    rmSync(address, { force: true });
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

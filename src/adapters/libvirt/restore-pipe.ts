@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 import { excludeMemoryFromCores } from '../../lib/core-filter.js';
 import { errnoOf } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { waitFor } from './migration.js';
 import type { Libvirt } from './virsh.js';
 
@@ -41,44 +42,43 @@ export async function restoreFrom(
   const streams: Socket[] = [];
   const failed = new AbortController();
   const close = (): void => streams.forEach((stream) => stream.destroy());
-  try {
-    makeFifo(fifo);
-    await new Promise<void>((resolve, reject) => server.once('error', reject).listen(socket, resolve));
-    for (const path of [socket, theirs]) chownSync(path, uid, uid);
-    const opensTwice = await readsHeaderFirst(libvirt);
-    const restored = libvirt.run(['restore', '--paused', fifo], { timeoutMs: 0 });
-    if (opensTwice) {
-      const first = await openOnceRead(fifo, restored);
-      streams.push(first.on('error', close));
-      // A pipe of its own, so that nothing of the guest goes to the first reader.
-      makeFifo(`${fifo}.next`);
-      renameSync(`${fifo}.next`, fifo);
-      first.end(headerOf(xml));
-    }
-    const pipe = await openOnceRead(fifo, restored);
-    streams.push(pipe.on('error', close));
-    // Never the header alone: QEMU waits for ever on a pipe that is closed before its first byte.
-    pipe.write(Buffer.concat([headerOf(xml), streamMagic]));
-    server.once('connection', (source) => {
-      streams.push(source.on('error', close));
-      source.once('data', (first: Buffer) => {
-        pipe.write(first.subarray(streamMagic.length));
-        source.pipe(pipe);
-      });
-    });
-    restored.catch((error: unknown) => failed.abort(error));
-    const [sent, loaded] = await Promise.allSettled([
-      migrate(socket, failed.signal).catch(closing(close)),
-      restored.catch(closing(close)),
-    ]);
-    // libvirt's reason is more useful than a broken pipe.
-    if (loaded.status === 'rejected') throw loaded.reason;
-    if (sent.status === 'rejected') throw sent.reason;
-  } finally {
+  using _ = onExit(() => {
     close();
     server.close();
     for (const path of [theirs, ours]) rmSync(path, { recursive: true, force: true });
+  });
+  makeFifo(fifo);
+  await new Promise<void>((resolve, reject) => server.once('error', reject).listen(socket, resolve));
+  for (const path of [socket, theirs]) chownSync(path, uid, uid);
+  const opensTwice = await readsHeaderFirst(libvirt);
+  const restored = libvirt.run(['restore', '--paused', fifo], { timeoutMs: 0 });
+  if (opensTwice) {
+    const first = await openOnceRead(fifo, restored);
+    streams.push(first.on('error', close));
+    // A pipe of its own, so that nothing of the guest goes to the first reader.
+    makeFifo(`${fifo}.next`);
+    renameSync(`${fifo}.next`, fifo);
+    first.end(headerOf(xml));
   }
+  const pipe = await openOnceRead(fifo, restored);
+  streams.push(pipe.on('error', close));
+  // Never the header alone: QEMU waits for ever on a pipe that is closed before its first byte.
+  pipe.write(Buffer.concat([headerOf(xml), streamMagic]));
+  server.once('connection', (source) => {
+    streams.push(source.on('error', close));
+    source.once('data', (first: Buffer) => {
+      pipe.write(first.subarray(streamMagic.length));
+      source.pipe(pipe);
+    });
+  });
+  restored.catch((error: unknown) => failed.abort(error));
+  const [sent, loaded] = await Promise.allSettled([
+    migrate(socket, failed.signal).catch(closing(close)),
+    restored.catch(closing(close)),
+  ]);
+  // libvirt's reason is more useful than a broken pipe.
+  if (loaded.status === 'rejected') throw loaded.reason;
+  if (sent.status === 'rejected') throw sent.reason;
 }
 
 function makeFifo(path: string): void {

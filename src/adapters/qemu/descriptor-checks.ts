@@ -7,6 +7,7 @@
 import { closeSync, constants, fstatSync, readFileSync, readlinkSync, type Stats } from 'node:fs';
 import { basename } from 'node:path';
 
+import { onExit } from '../../lib/on-exit.js';
 import { loadNative } from '../addon/native.js';
 
 export type Expected =
@@ -52,9 +53,6 @@ function isOfKind(fd: number, facts: Stats, expected: Expected): boolean {
 
 function memfdDevice(): number {
   const fd = loadNative().makeAnonymousFile('probe');
-  try {
-    return fstatSync(fd).dev;
-  } finally {
-    closeSync(fd);
-  }
+  using _ = onExit(() => closeSync(fd));
+  return fstatSync(fd).dev;
 }

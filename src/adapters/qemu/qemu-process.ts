@@ -7,6 +7,7 @@ import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { findSwtpm, swtpmPrefix } from '../../lib/guest-processes.js';
+import { onExit } from '../../lib/on-exit.js';
 import { hasEnded, type ProcessId, signalProcess } from '../../lib/process-identity.js';
 import type { Warn } from '../../lib/side-job.js';
 import type { IntentFiles } from '../../ports/disk-notes.js';
@@ -113,6 +114,9 @@ export function spawnQemu(
   const ours: Partial<Channels> = {};
   const theirs: Partial<Channels & { listener: number }> = {};
   const intents = openIntents(options.intents);
+  using _ = onExit(() => {
+    for (const fd of [...Object.values(theirs), ...intents]) closeSync(fd);
+  });
   try {
     for (const name of channels) [ours[name], theirs[name]] = loadNative().socketPair();
     if (options.survival !== undefined) {
@@ -129,8 +133,6 @@ export function spawnQemu(
   } catch (error) {
     for (const fd of Object.values(ours)) closeSync(fd);
     throw error;
-  } finally {
-    for (const fd of [...Object.values(theirs), ...intents]) closeSync(fd);
   }
 }
 

@@ -11,6 +11,7 @@ import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
 import { excludeMemoryFromCores } from '../../lib/core-filter.js';
+import { onExitAsync } from '../../lib/on-exit.js';
 import { Serial } from '../../lib/serial.js';
 import { sleep } from '../../lib/time.js';
 import type { AdoptionOutcome, GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
@@ -256,12 +257,9 @@ export class QemuGuest implements GuestRunner {
         else base = this.memories.takeBase();
         return base ?? this.memories.make(false);
       };
-      try {
-        const run = await this.launch(callbacks, ['-S'], memory, false);
-        await this.emptyMachine(run, base === null ? old : 'in-place');
-      } finally {
-        await old?.close();
-      }
+      await using _ = onExitAsync(() => old?.close());
+      const run = await this.launch(callbacks, ['-S'], memory, false);
+      await this.emptyMachine(run, base === null ? old : 'in-place');
     });
   }
 

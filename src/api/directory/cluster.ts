@@ -17,6 +17,7 @@ import { type DiskPlace, mebibyte } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { parseJson } from '../../lib/json.js';
+import { onExit } from '../../lib/on-exit.js';
 import { requirePrivate } from '../../lib/private.js';
 import { nodeFile } from '../../state/node-files.js';
 import { type ClusterConfig, type NodeConfig, parseConfig } from '../config/config.js';
@@ -323,6 +324,7 @@ function readBounded(path: string): string {
       throw new FalconError('NOT_INITIALISED', `no ${path}`, { cause: error });
     throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
   }
+  using _ = onExit(() => closeSync(file));
   try {
     const buffer = new Uint8Array(bounds.configMaxBytes + 1);
     const length = readSync(file, buffer, 0, buffer.length, 0);
@@ -332,7 +334,5 @@ function readBounded(path: string): string {
   } catch (error) {
     if (error instanceof FalconError) throw error;
     throw new FalconError('CONFIG_UNREADABLE', `${path}: ${messageOf(error)}`, { cause: error });
-  } finally {
-    closeSync(file);
   }
 }

@@ -12,6 +12,7 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, syncDirectory } from '../../lib/forced-file.js';
+import { onExit } from '../../lib/on-exit.js';
 import { readTrimmed } from '../../lib/optional-file.js';
 
 const acceptedName = 'secret.accepted';
@@ -101,12 +102,9 @@ function readPrivate(path: string): string {
   } catch (error) {
     throw new FalconError('SECRET_WRONG', messageOf(error), { cause: error });
   }
-  try {
-    const { mode } = fstatSync(file);
-    if ((mode & 0o7777) !== 0o600)
-      throw new FalconError('SECRET_MODE', `${path} has mode 0${(mode & 0o7777).toString(8)}`);
-    return readFileSync(file, 'utf8').trim();
-  } finally {
-    closeSync(file);
-  }
+  using _ = onExit(() => closeSync(file));
+  const { mode } = fstatSync(file);
+  if ((mode & 0o7777) !== 0o600)
+    throw new FalconError('SECRET_MODE', `${path} has mode 0${(mode & 0o7777).toString(8)}`);
+  return readFileSync(file, 'utf8').trim();
 }

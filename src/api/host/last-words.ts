@@ -5,6 +5,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
+import { onExit } from '../../lib/on-exit.js';
 import { isRecord } from '../schema.js';
 
 /** Lines that report a fatal error: Falcon's, the native code's, V8's, and an uncaught exception. */
@@ -67,15 +68,12 @@ function tailOf(path: string, from: number): string {
   } catch {
     return '';
   }
-  try {
-    const { size } = fstatSync(file);
-    const start = Math.max(from, size - bounds.logTailMaxBytes, 0);
-    const buffer = new Uint8Array(Math.max(size - start, 0));
-    const length = readSync(file, buffer, 0, buffer.length, start);
-    return new TextDecoder().decode(buffer.subarray(0, length));
-  } finally {
-    closeSync(file);
-  }
+  using _ = onExit(() => closeSync(file));
+  const { size } = fstatSync(file);
+  const start = Math.max(from, size - bounds.logTailMaxBytes, 0);
+  const buffer = new Uint8Array(Math.max(size - start, 0));
+  const length = readSync(file, buffer, 0, buffer.length, start);
+  return new TextDecoder().decode(buffer.subarray(0, length));
 }
 
 function readLine(line: string): Line {

@@ -9,6 +9,7 @@ import { openCluster, type OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, formatError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { openConsole } from '../../operations/observe/console.js';
 import type { Command, Output } from '../command.js';
 
@@ -37,7 +38,7 @@ export const consoleCommand: Command = {
 async function attachTerminal(place: OpenCluster, output: Output): Promise<void> {
   const { stdin, stdout } = process;
   const serial = await openConsole(place, 'serial', { say: (line) => output.say(`\n[falcon: ${line}]`) });
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   if (stdin.isTTY) {
     output.say('[falcon: Ctrl-] detaches]');
     stdin.setRawMode(true);
@@ -49,14 +50,12 @@ async function attachTerminal(place: OpenCluster, output: Output): Promise<void>
     if (escapeAt >= 0) stdin.pause();
   });
   serial.on('drain', () => stdin.resume());
-  try {
-    await Promise.race([pipeline(serial, stdout, { end: false }), signalled(interrupt)]);
-  } finally {
-    interrupt.dispose();
+  using _ = onExit(() => {
     serial.destroy();
     if (stdin.isTTY) stdin.setRawMode(false);
     stdin.destroy();
-  }
+  });
+  await Promise.race([pipeline(serial, stdout, { end: false }), signalled(interrupt)]);
 }
 
 /** Also resolves when `interrupt` is disposed. */
@@ -75,18 +74,16 @@ async function serveDisplay(place: OpenCluster, given: string | null, output: Ou
     viewers.add(viewer.on('error', () => viewer.destroy()).once('close', () => viewers.delete(viewer)));
     void serveViewer(place, viewer, output);
   });
-  const interrupt = new Interrupt();
-  try {
-    await listenPrivately(server, path);
-    output.out(path);
-    output.say(`connect with: vncviewer ${path}`);
-    await signalled(interrupt);
-  } finally {
-    interrupt.dispose();
+  using interrupt = new Interrupt();
+  using _ = onExit(() => {
     server.close();
     for (const viewer of viewers) viewer.destroy();
     rmSync(folder, { recursive: true, force: true });
-  }
+  });
+  await listenPrivately(server, path);
+  output.out(path);
+  output.say(`connect with: vncviewer ${path}`);
+  await signalled(interrupt);
 }
 
 /** Whoever can open the socket controls the VM. Errors: USAGE. */

@@ -2,6 +2,7 @@ import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { serveStandbyMetrics, type StandbySample } from '../../metrics/standby.js';
 import { followRepository, updateAndReport } from '../../operations/revert/standby.js';
 import type { Command, Options, Output } from '../command.js';
@@ -56,14 +57,11 @@ async function follow(
   const unknown = nodes.filter(({ vm }) => vm).map(({ name }) => ({ node: name, pointAt: null }));
   let sample: StandbySample = { cluster, hosts: unknown, isFailing: false };
   const server = endpoint && (await serveStandbyMetrics(...endpoint, () => sample));
-  try {
-    await followRepository(
-      directory,
-      (status, isFailing) => (sample = { cluster, hosts: status?.hosts ?? unknown, isFailing }),
-      interrupt,
-      output,
-    );
-  } finally {
-    server?.close().closeAllConnections();
-  }
+  using _ = onExit(() => server?.close().closeAllConnections());
+  await followRepository(
+    directory,
+    (status, isFailing) => (sample = { cluster, hosts: status?.hosts ?? unknown, isFailing }),
+    interrupt,
+    output,
+  );
 }

@@ -13,6 +13,7 @@ import { findDaemon } from '../../api/host/lifecycle.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { findingOf, type Finding, type Judged } from '../../lib/finding.js';
+import { onExit } from '../../lib/on-exit.js';
 import { formatBytes } from '../../lib/units.js';
 import { freeMiBOf } from '../storage.js';
 import { guestsBeside, judgeCapacity, type Capacity } from './capacity.js';
@@ -91,11 +92,8 @@ async function joinTrialTaps({ config, node }: Start, attempt: Attempt): Promise
       const tap = `probe${randomBytes(4).toString('hex')}`;
       // A port with a smaller MTU would lower the bridge's.
       const { mtu } = bridgesHere().find(({ name }) => name === parsePort(joined.bridge).bridge) ?? joined;
-      try {
-        joinBridges([{ ...joined, bridge: trialPortFor(joined.bridge), tap, mtu }]);
-      } finally {
-        leaveBridges([tap]);
-      }
+      using _ = onExit(() => leaveBridges([tap]));
+      joinBridges([{ ...joined, bridge: trialPortFor(joined.bridge), tap, mtu }]);
     });
   return taps.length === 0 ? null : ['good', `a tap can join ${taps.map(({ bridge }) => bridge).join(', ')}`];
 }

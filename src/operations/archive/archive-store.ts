@@ -19,6 +19,7 @@ import {
 } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { formatBytes } from '../../lib/units.js';
 import { freeTargets, type PointFields, writeManifest } from './archive-files.js';
 import type { Digests } from './digests.js';
@@ -68,6 +69,7 @@ export async function storeArchive(
   work: Work,
 ): Promise<Stored> {
   let arrival = null as Arrival | null;
+  using _ = onExit(() => arrival?.staging.close());
   try {
     await receiveBackup(work.throttle(stream), {
       deltas: destination.repository?.deltas,
@@ -81,8 +83,6 @@ export async function storeArchive(
     return await arrival!.complete(work);
   } catch (error) {
     throw asArchiveError(error);
-  } finally {
-    arrival?.staging.close();
   }
 }
 

@@ -14,6 +14,7 @@ import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { formatBytes } from '../../lib/units.js';
 import { freeTargets } from './archive-files.js';
 import { LocalReplica, type SendArchive } from './archive-read.js';
@@ -136,7 +137,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
     output.say(`the images are written on ${ssh}`);
     return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
   }
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const sendThere: SendArchive = (sink, base, digests) => {
     const mode = base === undefined ? [] : [digests === undefined ? '--incremental' : '--deltas'];
     const command = { ssh: ssh!, words: ['falcon', ...words, asIs, '--stream', ...mode] };
@@ -147,20 +148,16 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
     );
   };
   let lock: ReturnType<typeof lockArchive> = null;
-  try {
-    const local =
-      ssh === null
-        ? await LocalReplica.open({ place, node, stopped: replica === null, interrupt, say: output.say })
-        : null;
-    // Before the sync, which would spoil another backup's snapshot.
-    if (local !== null && (lock = lockArchive(local.source)) === null) throw busy(node);
-    const send: SendArchive = (...args) => current(() => (local?.send ?? sendThere)(...args));
-    await deliver(job, { send, sendsDeltas: sendsDeltas(job, local === null) }, interrupt);
-    return exitCodes.ok;
-  } finally {
-    lock?.release();
-    interrupt.dispose();
-  }
+  using _ = onExit(() => lock?.release());
+  const local =
+    ssh === null
+      ? await LocalReplica.open({ place, node, stopped: replica === null, interrupt, say: output.say })
+      : null;
+  // Before the sync, which would spoil another backup's snapshot.
+  if (local !== null && (lock = lockArchive(local.source)) === null) throw busy(node);
+  const send: SendArchive = (...args) => current(() => (local?.send ?? sendThere)(...args));
+  await deliver(job, { send, sendsDeltas: sendsDeltas(job, local === null) }, interrupt);
+  return exitCodes.ok;
 }
 
 async function* inputLines(base: Base | null, digests?: AsyncIterable<ChunkDigests>): AsyncGenerator<string> {

@@ -3,13 +3,14 @@
  * be verified over several runs, and locate damage.
  */
 import { createHash } from 'node:crypto';
-import { closeSync, openSync, readSync, statSync } from 'node:fs';
+import { readSync, statSync } from 'node:fs';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
 import { type Advance, overlap } from '../../adapters/archive/qcow2-chain.js';
 import type { FileDigest } from '../../api/archive/manifest.js';
 import { mebibyte } from '../../lib/disks.js';
 import { errnoOf } from '../../lib/errors.js';
+import { openFile } from '../../lib/open-file.js';
 
 /** These are part of the stored format. */
 const partMinBytes = 64 * 1024;
@@ -57,20 +58,16 @@ export async function partDigest(
 ): Promise<string> {
   const hash = createHash('sha256');
   const buffer = Buffer.allocUnsafe(Math.min(length, mebibyte));
-  const fd = openSync(path, 'r');
-  try {
-    for (let at = start, count = -1; at < start + length && count !== 0; at += count) {
-      count = readSync(fd, buffer, 0, Math.min(buffer.length, start + length - at), at);
-      const chunk = buffer.subarray(0, count);
-      for (const hole of trimmed?.ranges ?? [])
-        if (overlap(hole, { start: at, length: count }))
-          chunk.fill(0, Math.max(hole.start - at, 0), Math.min(hole.start + hole.length - at, count));
-      hash.update(chunk);
-      onChunk?.(chunk);
-      await advance(count);
-    }
-  } finally {
-    closeSync(fd);
+  using file = openFile(path, 'r');
+  for (let at = start, count = -1; at < start + length && count !== 0; at += count) {
+    count = readSync(file.fd, buffer, 0, Math.min(buffer.length, start + length - at), at);
+    const chunk = buffer.subarray(0, count);
+    for (const hole of trimmed?.ranges ?? [])
+      if (overlap(hole, { start: at, length: count }))
+        chunk.fill(0, Math.max(hole.start - at, 0), Math.min(hole.start + hole.length - at, count));
+    hash.update(chunk);
+    onChunk?.(chunk);
+    await advance(count);
   }
   return hash.digest('hex').slice(0, partDigestChars);
 }

@@ -11,6 +11,7 @@ import { Channel } from '../../hosts/channel.js';
 import { startOn, startSshAsUser } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { oneLine } from '../../lib/one-line.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Output } from '../output.js';
@@ -165,31 +166,29 @@ export async function removePoints(
   }
   ownerOf(given);
   const { directory, lock } = lockForWriting(given);
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   let pruning: ReturnType<typeof lockForPruning> = null;
-  try {
-    pruning = lockForPruning(directory);
-    if (pruning === null)
-      throw new FalconError('BACKUP_REFUSED', `a restore or a verification is reading ${directory}`);
-    recoverStaging(directory);
-    const catalog = new Catalog(directory);
-    const points = select(catalog, which, output);
-    const reports = describePoints(catalog, points);
-    if ('retention' in which && reports.length > 0)
-      output.say(`removing ${expiryText(reports.map(({ at }) => at))}`);
-    const pruner = new Pruner(catalog, {
-      work: new Work(stepProgress(interrupt, output), rate),
-      warn: output.say,
-    });
-    pruner.expire(points);
-    await pruner.compact();
-    output.say(`${formatBytes(Math.max(usedBytes(catalog) - usedBytes(pruner.catalog), 0))} freed`);
-    return reports;
-  } finally {
-    interrupt.dispose();
+  using _ = onExit(() => {
     pruning?.release();
     lock.release();
-  }
+  });
+  pruning = lockForPruning(directory);
+  if (pruning === null)
+    throw new FalconError('BACKUP_REFUSED', `a restore or a verification is reading ${directory}`);
+  recoverStaging(directory);
+  const catalog = new Catalog(directory);
+  const points = select(catalog, which, output);
+  const reports = describePoints(catalog, points);
+  if ('retention' in which && reports.length > 0)
+    output.say(`removing ${expiryText(reports.map(({ at }) => at))}`);
+  const pruner = new Pruner(catalog, {
+    work: new Work(stepProgress(interrupt, output), rate),
+    warn: output.say,
+  });
+  pruner.expire(points);
+  await pruner.compact();
+  output.say(`${formatBytes(Math.max(usedBytes(catalog) - usedBytes(pruner.catalog), 0))} freed`);
+  return reports;
 }
 
 /** Errors: USAGE, BACKUP_REFUSED. */

@@ -9,6 +9,7 @@ import type { DiskOrigin } from '../../guest/schedule.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { onExitAsync } from '../../lib/on-exit.js';
 import { formatBytes } from '../../lib/units.js';
 import { pump } from './archive-store.js';
 import type { RepositoryPlace } from './point-commands.js';
@@ -98,21 +99,14 @@ async function* wholeChunks(
   ranges: readonly Range[],
 ): AsyncGenerator<[Range, Buffer | null]> {
   const pieces = point.read(file, ranges);
-  try {
-    let piece = await pieces.next();
-    for (const chunk of ranges.values().flatMap((range) => chunksOf(range, pointChunkBytes))) {
-      const end = chunk.start + chunk.length;
-      let bytes: Buffer | null = null;
-      // Only a piece of zeros is longer than a chunk.
-      for (
-        ;
-        piece.done !== true && piece.value.start + piece.value.length <= end;
-        piece = await pieces.next()
-      )
-        piece.value.data?.copy((bytes ??= Buffer.alloc(chunk.length)), piece.value.start - chunk.start);
-      yield [chunk, bytes];
-    }
-  } finally {
-    await pieces.return(undefined);
+  await using _ = onExitAsync(() => pieces.return(undefined));
+  let piece = await pieces.next();
+  for (const chunk of ranges.values().flatMap((range) => chunksOf(range, pointChunkBytes))) {
+    const end = chunk.start + chunk.length;
+    let bytes: Buffer | null = null;
+    // Only a piece of zeros is longer than a chunk.
+    for (; piece.done !== true && piece.value.start + piece.value.length <= end; piece = await pieces.next())
+      piece.value.data?.copy((bytes ??= Buffer.alloc(chunk.length)), piece.value.start - chunk.start);
+    yield [chunk, bytes];
   }
 }

@@ -22,6 +22,7 @@ import { bounds } from '../../lib/bounds.js';
 import { ChunkReader } from '../../lib/chunk-reader.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { backupFailureOf } from './archive-remote.js';
 import { type RepositoryPlace, startAtRepository } from './point-commands.js';
 import { pointChunkBytes, PointReader, type PointSource } from './point-reader.js';
@@ -65,11 +66,10 @@ export async function openPoint(
   const remote = startAtRepository(place, ['send', ...choiceWords(choice)], interrupt);
   if (remote !== null) return readPointFrom(remote, context, interrupt);
   const own = interrupt ?? new Interrupt();
-  try {
-    return new PointReader(await StoredPoint.open(place.target.directory, choice, context, own));
-  } finally {
+  using _ = onExit(() => {
     if (own !== interrupt) own.dispose();
-  }
+  });
+  return new PointReader(await StoredPoint.open(place.target.directory, choice, context, own));
 }
 
 /** What leads to `servePoint`. */
@@ -92,12 +92,12 @@ export async function servePoint(
   output: Writable,
   reader = new ChunkReader(input),
 ): Promise<void> {
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const reply = (payload: Buffer): Promise<unknown> =>
     new Promise((resolve) => output.write(formatMessage({ reply: true }, payload), resolve));
   output.write(`\n${marker}\n`);
   // The point is closed in order, also after a signal or when the client has gone.
-  const watch = setInterval(() => interrupt.signal !== null && input.destroy(), bounds.pollMs);
+  using _watch = setInterval(() => interrupt.signal !== null && input.destroy(), bounds.pollMs);
   output.on('error', () => input.destroy());
   const requireClient = (): void => {
     interrupt.check();
@@ -105,19 +105,16 @@ export async function servePoint(
   };
   const { context, stop } = remoteContext((notice) => output.write(formatMessage(notice)), requireClient);
   let point: StoredPoint | null = null;
-  try {
-    point = await StoredPoint.open(directory, choice, context, interrupt);
-    const { name, label, manifest } = point;
-    await reply(await packJson({ name, label, manifest: formatManifest(manifest) }));
-    for (let message = await readMessage(reader); message !== null; message = await readMessage(reader))
-      await reply(await answer(point, requestSchema.parse(message.head), message.payload));
-  } finally {
+  using _ = onExit(() => {
     stop();
-    clearInterval(watch);
-    interrupt.dispose();
     input.destroy();
     point?.close();
-  }
+  });
+  point = await StoredPoint.open(directory, choice, context, interrupt);
+  const { name, label, manifest } = point;
+  await reply(await packJson({ name, label, manifest: formatManifest(manifest) }));
+  for (let message = await readMessage(reader); message !== null; message = await readMessage(reader))
+    await reply(await answer(point, requestSchema.parse(message.head), message.payload));
 }
 
 async function answer(point: StoredPoint, request: Request, payload: Buffer): Promise<Buffer> {

@@ -12,6 +12,7 @@ import { mergedBytes, mergeLayers } from '../../adapters/archive/qcow2-chain.js'
 import { withLayers } from '../../adapters/archive/qcow2-layer.js';
 import { formatManifest, type ManifestFile, manifestSuffix } from '../../api/archive/manifest.js';
 import { forceFile, syncDirectory } from '../../lib/forced-file.js';
+import { onExit } from '../../lib/on-exit.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 import { digestsOf, wholeFile } from './digests.js';
 import { checkOfFile, tryRemove, updateChecks } from './point-records.js';
@@ -53,34 +54,31 @@ export async function mergeImages(catalog: Catalog, images: readonly PointFile[]
   const { directory } = catalog;
   const [top, bottom] = [images[0]!, images.at(-1)!];
   const [point, merged] = [join(directory, top.point), join(directory, scratchFiles.image)];
-  try {
-    await withLayers(pathsOf(images), (layers) => {
-      const { bytes, clusterBytes } = layers[0]!;
-      const advance = work.step(`merging into ${basename(top.path)}`, bytesOf(images));
-      return mergeLayers(layers, merged, { bytes, clusterBytes, backing: backingName(bottom) }, advance);
-    });
-    await forceFile(merged);
-    const digests = await digestsOf(wholeFile(merged), work.step('checksums'));
-    const backing = catalog.backingOf(bottom);
-    const replaces = backing === undefined ? [] : catalog.chainState(backing).awaited;
-    const entry: ManifestFile = {
-      suffix: top.suffix,
-      bytes: digests.bytes,
-      sha256: digests.sha256,
-      ...(backing !== undefined && { parent: backing.point }),
-      ...(replaces.length > 0 && { replaces }),
-    };
-    replaceRecord(
-      `${point}${nextManifestSuffix}`,
-      manifestWith(point, top.suffix, () => entry),
-    );
-    renameSync(merged, top.path);
-    syncDirectory(directory);
-    settleManifest(point);
-    updateChecks(point, { [top.suffix]: checkOfFile(top.path, digests) });
-  } finally {
-    tryRemove(merged);
-  }
+  using _ = onExit(() => tryRemove(merged));
+  await withLayers(pathsOf(images), (layers) => {
+    const { bytes, clusterBytes } = layers[0]!;
+    const advance = work.step(`merging into ${basename(top.path)}`, bytesOf(images));
+    return mergeLayers(layers, merged, { bytes, clusterBytes, backing: backingName(bottom) }, advance);
+  });
+  await forceFile(merged);
+  const digests = await digestsOf(wholeFile(merged), work.step('checksums'));
+  const backing = catalog.backingOf(bottom);
+  const replaces = backing === undefined ? [] : catalog.chainState(backing).awaited;
+  const entry: ManifestFile = {
+    suffix: top.suffix,
+    bytes: digests.bytes,
+    sha256: digests.sha256,
+    ...(backing !== undefined && { parent: backing.point }),
+    ...(replaces.length > 0 && { replaces }),
+  };
+  replaceRecord(
+    `${point}${nextManifestSuffix}`,
+    manifestWith(point, top.suffix, () => entry),
+  );
+  renameSync(merged, top.path);
+  syncDirectory(directory);
+  settleManifest(point);
+  updateChecks(point, { [top.suffix]: checkOfFile(top.path, digests) });
 }
 
 /** Completes a merge, or undoes it if the image was not replaced. Only for a point whose images are intact. */

@@ -175,11 +175,8 @@ export function changingState<T>(directory: string, change: () => T): T {
     if (monotonicMs() >= end) throw new FalconError('BACKUP_REFUSED', `another command holds ${path}`);
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, bounds.pollMs);
   }
-  try {
-    return change();
-  } finally {
-    lock.release();
-  }
+  using _ = lock;
+  return change();
 }
 
 /** Within `changingState`. Errors: those of the file system. */
@@ -303,11 +300,8 @@ export async function whileUnpruned<T>(
   } catch (error) {
     if (asFalconError(error).code !== 'LOCK_UNUSABLE') throw error;
   }
-  try {
-    return await read();
-  } finally {
-    lock?.release();
-  }
+  using _ = lock;
+  return await read();
 }
 
 /** Some network file systems report no size at all. */

@@ -14,6 +14,7 @@ import type { ArchiveTarget } from '../../api/archive/target.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import type { Output } from '../output.js';
 import { backupFailureOf } from './archive-remote.js';
 import { retentionWords, startAtRepository } from './point-commands.js';
@@ -158,31 +159,29 @@ export async function serveRepository(
     for await (const answer of digests) sendMessage({ chunk: digestsAsJson(answer) });
   };
   let repository: OpenRepository | null = null;
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   let silence: NodeJS.Timeout | undefined;
   const { context, stop } = remoteContext(sendMessage, () => {
     interrupt.check();
     silence?.refresh();
   });
-  try {
-    repository = await openHere(directory, order, context);
-    silence = setTimeout(
-      () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
-      bounds.backupSilenceMs,
-    );
-    const { id, base, hasFreed, freeBytes } = repository;
-    warnings.forEach(context.warn);
-    sendMessage({ opened: { id, base, hasFreed, freeBytes, takesDeltas: true } });
-    void sendDigests(repository);
-    await Promise.race([once(input, 'readable'), once(input, 'end')]);
-    if (input.readableLength === 0) return;
-    const received = await repository.receive(input);
-    sendMessage({ received: { ...received, files: [...received.files] } });
-  } finally {
+  using _ = onExit(() => {
     stop();
     clearTimeout(silence);
     input.destroy();
-    interrupt.dispose();
     repository?.close();
-  }
+  });
+  repository = await openHere(directory, order, context);
+  silence = setTimeout(
+    () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
+    bounds.backupSilenceMs,
+  );
+  const { id, base, hasFreed, freeBytes } = repository;
+  warnings.forEach(context.warn);
+  sendMessage({ opened: { id, base, hasFreed, freeBytes, takesDeltas: true } });
+  void sendDigests(repository);
+  await Promise.race([once(input, 'readable'), once(input, 'end')]);
+  if (input.readableLength === 0) return;
+  const received = await repository.receive(input);
+  sendMessage({ received: { ...received, files: [...received.files] } });
 }

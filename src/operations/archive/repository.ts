@@ -13,6 +13,7 @@ import type { MachineIdentity } from '../../api/archive/repository-state.js';
 import { type DiskHistory, isDiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { sleep } from '../../lib/time.js';
 import { byName } from './archive-files.js';
 import { type Destination, storeArchive, type Stored } from './archive-store.js';
@@ -131,14 +132,11 @@ export async function addPoint(
     const { code, detail } = asFalconError(error);
     if (code !== 'BACKUP_INVALID' && !isLackOfRoom(error)) throw error;
     const second = await open().catch(() => Promise.reject(asFalconError(error)));
-    try {
-      if (code !== 'BACKUP_INVALID' && !second.hasFreed) throw error;
-      say(`starting over: ${detail}`);
-      // The damage that the first attempt has found may have no marker.
-      return await send(code === 'BACKUP_INVALID' || first.base === null ? withoutBase(second) : second);
-    } finally {
-      second.close();
-    }
+    using _ = onExit(() => second.close());
+    if (code !== 'BACKUP_INVALID' && !second.hasFreed) throw error;
+    say(`starting over: ${detail}`);
+    // The damage that the first attempt has found may have no marker.
+    return await send(code === 'BACKUP_INVALID' || first.base === null ? withoutBase(second) : second);
   }
 }
 
@@ -345,6 +343,7 @@ class LocalRepository implements OpenRepository {
   private async prune(merge: (pruner: Pruner) => Promise<void>): Promise<void> {
     const pruner = new Pruner(this.catalog, this.context);
     let lock: Lock | null = null;
+    using _ = onExit(() => lock?.release());
     try {
       lock = lockForPruning(this.directory);
       const points = lock && this.expiring();
@@ -358,8 +357,6 @@ class LocalRepository implements OpenRepository {
       if (code === 'INTERRUPTED') throw error;
       this.context.warn(`warning: pruning has failed: ${detail}`);
       this.catalog = pruner.catalog.reloaded();
-    } finally {
-      lock?.release();
     }
   }
 }

@@ -14,6 +14,7 @@ import { convertImage } from '../../import/qemu-image.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { checksumFault, type ExpectedFile, sizeFault } from './archive-files.js';
@@ -129,6 +130,7 @@ export function writeRaw(
 /** Writes a sparse raw file, fsyncs it, and closes `disk`. Errors: BACKUP_INVALID, IMAGE_UNUSABLE, INTERRUPTED. */
 export async function writeQcow2(reader: Reader, disk: Qcow2Disk, target: DiskTarget): Promise<void> {
   const zeros = Buffer.alloc(mebibyte);
+  using _ = onExit(() => disk.close());
   try {
     await using handle = await open(target.path, 'w', 0o600);
     await handle.truncate(target.bytes);
@@ -146,7 +148,5 @@ export async function writeQcow2(reader: Reader, disk: Qcow2Disk, target: DiskTa
   } catch (error) {
     if (error instanceof FalconError) throw error;
     throw new FalconError('IMAGE_UNUSABLE', `copying ${reader.file}: ${messageOf(error)}`, { cause: error });
-  } finally {
-    disk.close();
   }
 }

@@ -14,6 +14,7 @@ import {
 } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { orNull } from '../../lib/optional-file.js';
 import { formatBytes } from '../../lib/units.js';
 import { checksumFault, type ExpectedFile } from './archive-files.js';
@@ -145,14 +146,13 @@ class Salvage implements SalvagedSource {
       layer: layer?.clusterBytes === disk.clusterBytes ? layer : null,
       damaged: images[depth]!.damaged,
     }));
-    try {
-      const readable = chain.flatMap(({ layer }) => (layer === null ? [] : { open: () => layer }));
-      const doubtful = await doubtfulRanges(chain, disk, stepOf(this.reader, 'salvaging'));
-      await writeQcow2(this.reader, new Qcow2Disk(readable), target);
-      return doubtful;
-    } finally {
+    using _ = onExit(() => {
       for (const layer of opened) layer?.close();
-    }
+    });
+    const readable = chain.flatMap(({ layer }) => (layer === null ? [] : { open: () => layer }));
+    const doubtful = await doubtfulRanges(chain, disk, stepOf(this.reader, 'salvaging'));
+    await writeQcow2(this.reader, new Qcow2Disk(readable), target);
+    return doubtful;
   }
 
   /** Without a manifest it follows the image's header, and without both it assumes the previous point. */

@@ -12,6 +12,7 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { monotonicMs } from '../../lib/time.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
@@ -192,12 +193,13 @@ async function copyWhenFree(
   const neededBytes = (bytes ?? 0) + bounds.ownRepositoryReserveBytes;
   for (const end = monotonicMs() + bounds.scheduledBackupWaitMs; ;) {
     const point = await source.open(name, context, interrupt);
-    try {
-      return await copyPoint(point, store.place, context, interrupt, neededBytes);
-    } catch (error) {
-      if (!isBusy(error) || monotonicMs() >= end) throw error;
-    } finally {
-      point.close();
+    {
+      using _ = onExit(() => point.close());
+      try {
+        return await copyPoint(point, store.place, context, interrupt, neededBytes);
+      } catch (error) {
+        if (!isBusy(error) || monotonicMs() >= end) throw error;
+      }
     }
     context.work.onProgress(`waiting for another copy to ${store.name} to end`);
     await interrupt.pause(bounds.snapshotBusyMs);

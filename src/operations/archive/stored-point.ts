@@ -119,13 +119,9 @@ export class StoredPoint implements PointSource {
 async function readFrom(file: CheckedFile, range: Range): Promise<Buffer> {
   await file.verify(range);
   const bytes = Buffer.alloc(range.length);
-  const handle = await open(file.source, 'r');
-  try {
-    for (let done = 0, count = -1; done < bytes.length && count !== 0; done += count)
-      count = (await handle.read(bytes, done, bytes.length - done, range.start + done)).bytesRead;
-  } finally {
-    await handle.close();
-  }
+  await using handle = await open(file.source, 'r');
+  for (let done = 0, count = -1; done < bytes.length && count !== 0; done += count)
+    count = (await handle.read(bytes, done, bytes.length - done, range.start + done)).bytesRead;
   file.requireUnchanged();
   return bytes;
 }

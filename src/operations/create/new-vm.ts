@@ -15,6 +15,7 @@ import { refuse } from '../../import/refusal.js';
 import { Scratch } from '../../import/scratch.js';
 import type { NamedFile } from '../../import/unpack.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { requirePrivate } from '../../lib/private.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import {
@@ -75,9 +76,10 @@ export async function makeVm(
   refuseUsed(directory);
   // Files are unpacked beside it.
   requirePrivate(withoutLinks(directory));
-  const interrupt = new Interrupt();
+  using interrupt = new Interrupt();
   const progress = new Progress(output, interrupt);
   const context = { progress, scratch: new Scratch(scratchPlace(directory, spec)), differences };
+  using _ = onExit(() => context.scratch.remove());
   try {
     const planned = await plan(context);
     const described = await describeCluster({ ...spec, addsSparePorts: true }, planned.vm, output, directory);
@@ -105,9 +107,6 @@ export async function makeVm(
     // Ctrl-C also ends ssh and tar, and that is no fault of a host.
     interrupt.check();
     throw error;
-  } finally {
-    context.scratch.remove();
-    interrupt.dispose();
   }
 }
 

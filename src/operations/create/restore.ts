@@ -16,6 +16,7 @@ import { convertImage, type ImageFile } from '../../import/qemu-image.js';
 import { Scratch } from '../../import/scratch.js';
 import { withoutCpuFeatures } from '../../lib/domain.js';
 import { writeForced } from '../../lib/forced-file.js';
+import { onExit } from '../../lib/on-exit.js';
 import { type BackupChoice, type OpenedBackup, withBackup } from '../archive/opened-backup.js';
 import type { PointChoice } from '../archive/points.js';
 import type { RestoreSource } from '../archive/restore-source.js';
@@ -64,19 +65,15 @@ export function verifyArchive(file: string, output: Output, at?: PointChoice): P
 /** Does not start the VM. Errors: those of withBackup and makeCluster; nothing is left then. */
 export async function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
   refuseUsed(directory);
-  const scratch = new Scratch(scratchPlace(directory, params.cluster));
-  try {
-    await withBackup(params, output, (backup) => {
-      const context = {
-        scratch,
-        progress: new Progress(output, backup.interrupt),
-        differences: new Differences(),
-      };
-      return restoreFrom(directory, backup, params, context, output);
-    });
-  } finally {
-    scratch.remove();
-  }
+  using scratch = new Scratch(scratchPlace(directory, params.cluster));
+  await withBackup(params, output, (backup) => {
+    const context = {
+      scratch,
+      progress: new Progress(output, backup.interrupt),
+      differences: new Differences(),
+    };
+    return restoreFrom(directory, backup, params, context, output);
+  });
 }
 
 async function restoreFrom(
@@ -197,12 +194,9 @@ async function restorePart(
       : convertImage(instead, target, progress);
   }
   const scratch = join(place.directory, 'part.partial');
-  try {
-    const path = instead?.path ?? (await source.locate(part, scratch));
-    if (path === null) return;
-    if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
-    else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
-  } finally {
-    rmSync(scratch, { force: true });
-  }
+  using _ = onExit(() => rmSync(scratch, { force: true }));
+  const path = instead?.path ?? (await source.locate(part, scratch));
+  if (path === null) return;
+  if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
+  else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
 }

@@ -23,6 +23,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { waitUntil } from '../../lib/time.js';
 import { nodeFile } from '../../state/node-files.js';
 import { awaitReplicaPorts } from './bridge-ports.js';
@@ -53,18 +54,19 @@ export async function moveIn(
   await unplug(domain, redirections);
   const { pid } = (await statusOf(cluster, node.name)).guest;
   let channel: MigrationChannel | undefined;
-  try {
-    channel = await openMigrationChannel(domain, paths.incomingSocket);
-    // Without a return path the migration completes even if the guest cannot be loaded.
-    await startMigration(domain, channel.uri, ['auto-converge', 'return-path', 'pause-before-switchover']);
-    await awaitMigration(domain, 'pre-switchover', report);
-    await completeMirrors(domain, disks.length);
-    await domain.execute('migrate-continue', { state: 'pre-switchover' });
-    await awaitMigration(domain, 'completed', report);
-  } catch (error) {
-    throw withQemusReason(error, paths);
-  } finally {
-    channel?.close();
+  {
+    using _ = onExit(() => channel?.close());
+    try {
+      channel = await openMigrationChannel(domain, paths.incomingSocket);
+      // Without a return path the migration completes even if the guest cannot be loaded.
+      await startMigration(domain, channel.uri, ['auto-converge', 'return-path', 'pause-before-switchover']);
+      await awaitMigration(domain, 'pre-switchover', report);
+      await completeMirrors(domain, disks.length);
+      await domain.execute('migrate-continue', { state: 'pre-switchover' });
+      await awaitMigration(domain, 'completed', report);
+    } catch (error) {
+      throw withQemusReason(error, paths);
+    }
   }
   for (const name of nics) await domain.execute('set_link', { name, up: false });
   return pid;

@@ -69,51 +69,46 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
   const info = await new Domain(libvirt, params.domain).info();
   const domain = new Domain(libvirt, info.uuid);
   const name = params.name ?? clusterNameOf(info.name);
-  const lock = lockDomain(info.uuid);
-  const interrupt = new Interrupt();
-  try {
-    const placeholder = await placeholderOf(domain);
-    const directory = placeholder?.directory ?? withoutLinks(params.directory ?? resolveVm(name));
-    const job = { domain, info, directory, interrupt, output };
-    const standing = standingOf(job, placeholder);
-    if (params.check && standing !== 'new') {
-      const what =
-        standing === 'moved' ? `${info.name} is in Falcon already` : 'an earlier run was interrupted';
-      refuseObstacles([{ what, remedy: 'run falcon protect without --check' }], output);
-    }
-    if (standing === 'moved') return await withLock(directory, lockTerms, () => finish(job));
-    if (standing === 'interrupted') {
-      await withdraw(job);
-      // Only a running domain is moved this way.
-      if (!params.reboot && (await domain.state()) === 'off') await domain.run('start');
-    }
-    if (!hasOnlyFormerMembers(directory)) refuseUsed(directory);
-    const findings = new Findings(params.reboot, params.consent.drop);
-    const plan = await planProtection(
-      domain,
-      info,
-      { ...params, directory, cluster: { ...params.cluster, name } },
-      findings,
-      output,
-    );
-    for (const line of [...(plan === null ? [] : describePlan(plan)), ...findings.differences.lines()])
-      output.out(line);
-    await requireConsent(findings.differences, findings.obstacles, params.consent, output);
-    assert(plan !== null, 'a domain without obstacles has a plan');
-    if (params.check) {
-      for (const line of await estimateCost(domain, plan.spec)) output.out(line);
-      interrupt.check();
-      output.out(`${info.name} can be protected${params.reboot ? ' with a reboot' : ' while it runs'}`);
-      return exitCodes.ok;
-    }
-    await confirmUnplugging(plan.redirections, params.unplugUsb);
-    if (hasOnlyFormerMembers(directory))
-      output.say(`the data of former members is now in ${renameAside(directory, `${directory}.removed`)}`);
-    return await move(job, plan);
-  } finally {
-    interrupt.dispose();
-    lock.release();
+  using _lock = lockDomain(info.uuid);
+  using interrupt = new Interrupt();
+  const placeholder = await placeholderOf(domain);
+  const directory = placeholder?.directory ?? withoutLinks(params.directory ?? resolveVm(name));
+  const job = { domain, info, directory, interrupt, output };
+  const standing = standingOf(job, placeholder);
+  if (params.check && standing !== 'new') {
+    const what =
+      standing === 'moved' ? `${info.name} is in Falcon already` : 'an earlier run was interrupted';
+    refuseObstacles([{ what, remedy: 'run falcon protect without --check' }], output);
   }
+  if (standing === 'moved') return await withLock(directory, lockTerms, () => finish(job));
+  if (standing === 'interrupted') {
+    await withdraw(job);
+    // Only a running domain is moved this way.
+    if (!params.reboot && (await domain.state()) === 'off') await domain.run('start');
+  }
+  if (!hasOnlyFormerMembers(directory)) refuseUsed(directory);
+  const findings = new Findings(params.reboot, params.consent.drop);
+  const plan = await planProtection(
+    domain,
+    info,
+    { ...params, directory, cluster: { ...params.cluster, name } },
+    findings,
+    output,
+  );
+  for (const line of [...(plan === null ? [] : describePlan(plan)), ...findings.differences.lines()])
+    output.out(line);
+  await requireConsent(findings.differences, findings.obstacles, params.consent, output);
+  assert(plan !== null, 'a domain without obstacles has a plan');
+  if (params.check) {
+    for (const line of await estimateCost(domain, plan.spec)) output.out(line);
+    interrupt.check();
+    output.out(`${info.name} can be protected${params.reboot ? ' with a reboot' : ' while it runs'}`);
+    return exitCodes.ok;
+  }
+  await confirmUnplugging(plan.redirections, params.unplugUsb);
+  if (hasOnlyFormerMembers(directory))
+    output.say(`the data of former members is now in ${renameAside(directory, `${directory}.removed`)}`);
+  return await move(job, plan);
 }
 
 /** As `falcon unprotect` leaves it when all replicas ran on this machine. */
@@ -210,12 +205,8 @@ async function copyAfterShutdown(job: Job, plan: ProtectPlan): Promise<OpenClust
   const { domain, directory } = job;
   // First, so that nobody starts it between the shutdown and the copy.
   await domain.libvirt.define(await blockingDefinition(job, plan));
-  const scratch = new Scratch(scratchPlace(directory, plan.spec));
-  try {
-    return await makeWaiting(job, { ...plan, disks: await shutDownWithDisks(job, plan.disks, scratch) });
-  } finally {
-    scratch.remove();
-  }
+  using scratch = new Scratch(scratchPlace(directory, plan.spec));
+  return await makeWaiting(job, { ...plan, disks: await shutDownWithDisks(job, plan.disks, scratch) });
 }
 
 async function makeWaiting({ directory, output }: Job, plan: ProtectPlan): Promise<OpenCluster> {

@@ -9,6 +9,7 @@ import type { Scratch } from '../../import/scratch.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { openFile } from '../../lib/open-file.js';
 import { waitUntil } from '../../lib/time.js';
 import type { Output } from '../output.js';
@@ -36,15 +37,14 @@ export async function shutDownWithDisks(
   }
   const progress = new Progress(job.output, job.interrupt);
   const mirrors = new FinalMirrors(job.domain, job.info.uuid);
-  try {
+  {
+    using _ = onExit(() => mirrors.close());
     await mirrors.start(copies, (status) => {
       job.interrupt.check();
       progress.report(status);
     });
     await shutDown(job);
     await mirrors.requireExact();
-  } finally {
-    mirrors.close();
   }
   return disks.map((planned) => {
     const path = copies.find(({ disk }) => disk === planned.from)?.path;

@@ -49,6 +49,7 @@ import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, syncDirectory } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { userOf } from '../../lib/processes.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { waitUntil } from '../../lib/time.js';
@@ -257,7 +258,8 @@ async function continuesHere(job: Job, states: readonly string[]): Promise<boole
   const { cluster, node, release } = job;
   const monitor = await openMonitor(job);
   if (monitor === null) return false;
-  try {
+  {
+    using _ = onExit(() => monitor.close());
     await endMigration(monitor);
     if (!states.includes(await runState(monitor))) return false;
     writeHandover(cluster, node, { ...release, step: 'withdrawn' });
@@ -266,8 +268,6 @@ async function continuesHere(job: Job, states: readonly string[]): Promise<boole
       if ((await runState(monitor)) !== 'running') writeHandover(cluster, node, release);
       throw error;
     });
-  } finally {
-    monitor.close();
   }
   // The daemon may have died meanwhile. The next one adopts the guest when the handover record is gone.
   await cluster.host(node.name).start();

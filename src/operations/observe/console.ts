@@ -9,6 +9,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { ByteReader } from '../../lib/byte-reader.js';
 import { asFalconError, type ErrorCode, FalconError } from '../../lib/errors.js';
+import { onExit } from '../../lib/on-exit.js';
 import { streamPair } from '../../lib/stream-pair.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import { SerialRelay, VncRelay } from './console-relay.js';
@@ -145,11 +146,7 @@ export async function takeScreenshot(place: OpenCluster, node: string | null = n
   requireVm(place);
   const name = node === null ? (await findPrimary(place)).node : nodeNamed(place.config, node).name;
   const { stream, bytes = 0 } = await place.host(name).console({ method: 'screenshot', params: {} });
-  const timer = setTimeout(() => stream.destroy(), boundsOf(place).adminTransferMs);
-  try {
-    return await new ByteReader(stream).read(bytes);
-  } finally {
-    clearTimeout(timer);
-    stream.destroy();
-  }
+  using _timer = setTimeout(() => stream.destroy(), boundsOf(place).adminTransferMs);
+  using _ = onExit(() => stream.destroy());
+  return await new ByteReader(stream).read(bytes);
 }

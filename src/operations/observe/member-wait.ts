@@ -4,6 +4,7 @@ import type { ReplicaStatus } from '../../api/admin/status.js';
 import { type OpenCluster, statusOf } from '../../hosts/open-cluster.js';
 import { Progress } from '../../lib/progress.js';
 import { bounds } from '../../lib/bounds.js';
+import { onExit } from '../../lib/on-exit.js';
 import type { ProgressOutput, StepStatus } from '../../lib/step-status.js';
 import { faultsText } from './survival.js';
 
@@ -44,11 +45,7 @@ export async function awaitMember<T>(
     if (!ended) progress.report(memberWaitStatus(wait, status));
   };
   // The member may have been removed meanwhile. The request reports that itself.
-  const timer = setInterval(() => void report().catch(() => undefined), bounds.statusWatchMs);
-  try {
-    return await work;
-  } finally {
-    clearInterval(timer);
-    ended = true;
-  }
+  using _timer = setInterval(() => void report().catch(() => undefined), bounds.statusWatchMs);
+  using _ = onExit(() => (ended = true));
+  return await work;
 }

@@ -3,6 +3,7 @@ import type { Relayed } from '../../hosts/selftest/relay.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import { onExit } from '../../lib/on-exit.js';
 import { monotonicMs } from '../../lib/time.js';
 import { decodeReply, encodeRequest, faultKinds, guestLimits, type Reply, type Request } from './protocol.js';
 
@@ -95,12 +96,9 @@ export class Client {
     const answers: Answer[] = [];
     const listener = (answer: Answer): void => void answers.push(answer);
     this.listeners.add(listener);
-    try {
-      await work(answers);
-      return answers;
-    } finally {
-      this.listeners.delete(listener);
-    }
+    using _ = onExit(() => this.listeners.delete(listener));
+    await work(answers);
+    return answers;
   }
 
   /** The values of `guestLimits.keysPerRead` keys. */

@@ -1,6 +1,7 @@
 /** The acceptance test for a set of hosts. See docs/operating/selftest.md. */
 import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
+import { onExit } from '../../lib/on-exit.js';
 import { deadPathTexts, pairPaths } from '../observe/path-text.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
@@ -36,20 +37,21 @@ export async function runSelftest(params: SelftestParams, output: Output): Promi
   const checks = new Checks();
   const deadline = new Deadline(params.limitMs);
   const run = { spec, deadline, checks, seen, output };
-  try {
-    output.say('measuring the test VM without replication');
-    const baseline = await withTestVm(run, unreplicated(config), ({ client }) =>
-      checks.during('load', () => measureLatencies(client)),
-    );
-    output.say(`starting ${config.cluster}`);
-    await withTestVm(run, config, (vm) =>
-      exercise(vm, baseline, params.dirtyBytesPerSecond).finally(() => noteFaults(vm.client, checks)),
-    );
-  } catch (error) {
-    if (deadline.signal !== null) deadline.check();
-    if (!checks.failed) throw error;
-  } finally {
-    deadline.dispose();
+  {
+    using _ = onExit(() => deadline.dispose());
+    try {
+      output.say('measuring the test VM without replication');
+      const baseline = await withTestVm(run, unreplicated(config), ({ client }) =>
+        checks.during('load', () => measureLatencies(client)),
+      );
+      output.say(`starting ${config.cluster}`);
+      await withTestVm(run, config, (vm) =>
+        exercise(vm, baseline, params.dirtyBytesPerSecond).finally(() => noteFaults(vm.client, checks)),
+      );
+    } catch (error) {
+      if (deadline.signal !== null) deadline.check();
+      if (!checks.failed) throw error;
+    }
   }
   return { ok: checks.all.every(({ result }) => result === 'pass'), checks: checks.all, ...seen };
 }
