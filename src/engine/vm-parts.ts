@@ -257,7 +257,17 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     log,
     isTransferringLeadership: ports.isTransferringLeadership,
   });
-  return { record, shape, media, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
+  return {
+    record,
+    shape,
+    media,
+    boots,
+    power,
+    memberChanges,
+    guard,
+    voters,
+    lan: new LanWatch(options.lan, options.core.self),
+  };
 }
 
 /** Builds the session driver, and the parts that request sessions. */

@@ -4,7 +4,7 @@ import t from 'tap';
 import { LanWatch } from '../../src/engine/vm/lan-watch.js';
 
 t.test('a tap that is silent while others hear something', (t) => {
-  const watch = new LanWatch({ deafMs: 1000, framesMin: 3 });
+  const watch = new LanWatch({ deafMs: 1000, framesMin: 3 }, 0);
   for (const member of [0, 1, 2]) watch.recordFrames(member, 10, 0);
   t.same(watch.receivingInstead(0, 5000), [], 'where nobody says anything nobody is missed');
   watch.recordFrames(1, 12, 5000);
@@ -31,4 +31,17 @@ t.test('a tap that is silent while others hear something', (t) => {
   watch.gone(2);
   t.same(watch.receivingInstead(0, 10700), []);
   t.end();
+});
+
+t.test('a peer whose reports are late is not silent', async (t) => {
+  const watch = new LanWatch({ deafMs: 1000, framesMin: 3 }, 0);
+  for (const member of [0, 1]) watch.recordFrames(member, 0, 0);
+  // After a quiet boot, the first clients ask for the VM's address.
+  watch.recordFrames(0, 2, 5000);
+  watch.recordFrames(0, 3, 5400);
+  watch.recordFrames(1, 0, 5450);
+  t.same(watch.receivingInstead(1, 5500), [], 'that report was under way');
+  t.same(watch.receivingInstead(1, 6500), [], 'it has not reported since');
+  watch.recordFrames(1, 0, 6500);
+  t.same(watch.receivingInstead(1, 6500), [0]);
 });

@@ -17,27 +17,31 @@ export interface LanWatchOptions {
 interface Tap {
   frames: number;
   movedAt: Milliseconds;
+  reportedAt: Milliseconds;
   /** Each other tap's count when this tap last received a frame, and when that tap first reported more. */
   readonly others: Map<NodeId, { readonly frames: number; readonly moreAt: Milliseconds | null }>;
 }
 
 export class LanWatch {
   private readonly options: LanWatchOptions;
+  private readonly self: NodeId;
   private readonly taps = new Map<NodeId, Tap>();
 
-  constructor(options: LanWatchOptions) {
+  constructor(options: LanWatchOptions, self: NodeId) {
     this.options = options;
+    this.self = self;
   }
 
   /** Records a member's count. `frames`: the total that its tap has received since the member started. */
   recordFrames(member: NodeId, frames: number, now: Milliseconds): void {
     const tap = this.taps.get(member);
+    if (tap !== undefined) tap.reportedAt = now;
     // Any change counts as activity, even a decrease, which means that the member has restarted.
     if (tap !== undefined && frames === tap.frames) return;
     const others = [...this.taps].map(([other, { frames: count }]) => {
       return [other, { frames: count, moreAt: null }] as const;
     });
-    this.taps.set(member, { frames, movedAt: now, others: new Map(others) });
+    this.taps.set(member, { frames, movedAt: now, reportedAt: now, others: new Map(others) });
     for (const other of this.taps.values()) {
       // Reports are delayed, so frames reported just after another tap's activity may be the same traffic.
       const same = now - other.movedAt < this.options.deafMs / 3;
@@ -71,7 +75,10 @@ export class LanWatch {
         // Clients do retry, so require a second increase. A single one may be a very late report of old
         // traffic.
         const again = moreAt !== null && movedAt - moreAt >= this.options.deafMs / 3;
-        return other !== member && lately && again && frames >= this.options.framesMin;
+        // A peer's count may lag: it reports rarely while it is idle, and late over a slow link.
+        const isCurrent =
+          member === this.self || (moreAt !== null && tap.reportedAt - moreAt >= this.options.deafMs);
+        return other !== member && lately && again && isCurrent && frames >= this.options.framesMin;
       })
       .sort((a, b) => b.frames - a.frames)
       .map(({ other }) => other);
