@@ -51,7 +51,7 @@ struct ReactorOptions {
   // for PlaneOptions::flow_record; -1: none.
   std::vector<int> open_taps;
   int flow_record = -1;
-  int mtu = 0;           // what the taps carry at least
+  int mtu = 0;  // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
   StagingSize staging;
   bool busy = false;  // never sleep
