@@ -19,6 +19,7 @@ def memfd(size=0):
 def note():
     fd = memfd()
     fields = dict(format=1, identity='', ramName='h1.ram', diskBytes=[], limited=[], qemuVersion=None, mark=None)
+    fields['devices'] = dict(drives=[], rescue=None, unplugged=[])
     os.write(fd, json.dumps(fields).encode()); return fd
 def file(name, flags=os.O_RDWR | os.O_CREAT): return os.open(name, flags)
 def channel(): return socket.socketpair()[0].detach()

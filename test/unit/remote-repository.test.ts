@@ -66,7 +66,7 @@ void t.test('a link that breaks stores nothing and restores nothing', async (t) 
   vm.disks[0] = randomBytes(4 * mebibyte);
   t.match(await refusal(vm.backUp(start + day)), /^HOST_UNREACHABLE .*Connection reset/);
   t.same(readdirSync(vm.repository), before);
-  const halfLine = `echo 'falcon-repository {"opened":{"id":"a","base":null}}'; printf 'falcon-repository {"ch'`;
+  const halfLine = `echo 'falcon-repository {"opened":{"id":"a","base":null,"hasFreed":false,"takesDeltas":true}}'; printf 'falcon-repository {"ch'`;
   sshToHere(t, `${halfLine}; ${lost}`);
   t.match(await refusal(vm.backUp(start + day)), /^HOST_UNREACHABLE .*Connection reset/, 'within a line');
 
