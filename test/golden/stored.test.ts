@@ -1,6 +1,6 @@
 /**
  * A stopped cluster of each release opens. The archives in stored/ hold a VM (`c`) and a fleet (`m`), as that release
- * left them after `falcon down`, without their secrets and logs.
+ * left them after `falcon down`, without their secrets and logs. The first release had neither disks nor fleets.
  */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, rmSync } from 'node:fs';
@@ -18,6 +18,7 @@ import { temporaryDirectory } from '../support/directory.js';
 
 /** What `falcon status` of that release showed for every member of the VM. */
 const releases = {
+  '3e0541d': { view: 2, lastOp: 5 },
   '47f5b79': { view: 2, lastOp: 45 },
   '12e4283': { view: 3, lastOp: 34 },
   '9d7e5292': { view: 2, lastOp: 35 },
@@ -26,10 +27,15 @@ const releases = {
   '21290e8b': { view: 2, lastOp: 36 },
 };
 
-/** As its daemon does, but without a guest, a network or realtime priority. */
+/** As its daemon does, but without a guest, a network or realtime priority, and with small buffers. */
 function openMembers(directory: string) {
   const written = loadConfig(directory);
-  const config = { ...written, fabric: 'shm' as const, poll: { ...written.poll, realtime: false } };
+  const config = {
+    ...written,
+    fabric: 'shm' as const,
+    poll: { ...written.poll, realtime: false },
+    log: { ...written.log, memoryBytes: 4 << 20, ringBytes: 1 << 20 },
+  };
   const inherited = { silent: {}, orphan: null } as Parameters<typeof recoverLog>[2];
   try {
     return config.nodes.map((node, self) => {
@@ -50,7 +56,8 @@ for (const [release, expected] of Object.entries(releases)) {
     const archive = join(repositoryRoot, 'test/golden/stored', `${release}.tar.xz`);
     execFileSync('tar', ['--extract', '--touch', '--file', archive, '--directory', folder]);
     for (const start of ['first', 'second']) {
-      const [vm, fleet] = [openMembers(join(folder, 'c')), openMembers(join(folder, 'm'))];
+      const vm = openMembers(join(folder, 'c'));
+      const fleet = release === '3e0541d' ? [] : openMembers(join(folder, 'm'));
       for (const member of vm) {
         t.has(member, expected, `the ${start} start has the votes and the log`);
         if (member.disks.length === 0) continue;
