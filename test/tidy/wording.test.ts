@@ -1,4 +1,4 @@
-/** Comments use the standard terms of ARCHITECTURE.md's glossary, and not the words that it has retired. */
+/** Comments use standard terms, and not the older ones that CONTRIBUTING.md lists. */
 import { readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import t from 'tap';
