@@ -14,6 +14,7 @@ import { parseArgs } from 'node:util';
 
 import { asFalconError, FalconError, formatError } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import { groupsOf } from './groups.js';
 import { Progress } from './progress.js';
 import { runAll } from './schedule.js';
 import { type Result, resultsOf, totalLine } from './totals.js';
@@ -45,11 +46,13 @@ function jobCount(): number {
 
 async function runFile(
   name: string,
+  files: readonly string[],
   options: readonly string[],
   directory: string,
   niceness: number,
 ): Promise<{ report: string; results: Result[] }> {
   const command = ['cluster/build/run-test', ...options, `dist/test/${name}${suffix}`, directory];
+  if (files.length > 1) command.push(...files);
   const child = spawn('nice', ['-n', String(niceness), ...command], {
     cwd: repositoryRoot,
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -66,7 +69,8 @@ async function main(): Promise<number> {
     options: { resume: { type: 'string' } },
     allowPositionals: true,
   });
-  const [names, jobs] = [select(positionals), jobCount()];
+  const [groups, jobs] = [groupsOf(select(positionals)), jobCount()];
+  const names = [...groups.keys()];
   const directory = resolve(values.resume ?? mkdtempSync(join(tmpdir(), 'falcon-results-')));
   mkdirSync(directory, { recursive: true });
   const optionsOf = (name: string): string[] => {
@@ -81,7 +85,7 @@ async function main(): Promise<number> {
   const all = new Map<string, Result[]>();
   await runAll(names, jobs, interrupt.signal, async (name, niceness) => {
     progress.started(name);
-    const { report, results } = await runFile(name, optionsOf(name), directory, niceness);
+    const { report, results } = await runFile(name, groups.get(name)!, optionsOf(name), directory, niceness);
     all.set(name, results);
     progress.ended(name, report);
   });
@@ -89,7 +93,7 @@ async function main(): Promise<number> {
   const failed = names.filter((name) => all.get(name)?.includes('failed'));
   if (failed.length > 0) console.log(`failed: ${failed.join(' ')}\nlogs: ${directory}`);
   else if (values.resume === undefined) rmSync(directory, { recursive: true });
-  console.log(`${all.size} of ${names.length} files ran in ${Math.round(process.uptime())} s`);
+  console.log(`${all.size} of ${names.length} files and groups ran in ${Math.round(process.uptime())} s`);
   console.log(totalLine([...all.values()].flat()));
   return failed.length > 0 || all.size < names.length ? 1 : 0;
 }
