@@ -14,6 +14,7 @@ import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster, runLong } from '../support/live-cluster.js';
+import { longTest } from '../support/long-test.js';
 import { steadyTiming } from '../support/timing.js';
 
 const local = ['--vm', 'none', '--hosts', 'local'];
@@ -62,7 +63,7 @@ t.test('durability memory: a clean stop and a failed start are no loss, a crash 
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('replicas are stopped one by one, and brought back at the same time', async (t) => {
+longTest('replicas are stopped one by one, and brought back at the same time', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '5', ...local);
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
@@ -125,7 +126,7 @@ t.test('a second daemon of a node touches nothing', async (t) => {
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('a node with another secret is refused, and the cluster serves without it', async (t) => {
+longTest('a node with another secret is refused, and the cluster serves without it', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
@@ -151,7 +152,7 @@ t.test('a node with another secret is refused, and the cluster serves without it
   t.same(cluster.leftovers(), []);
 });
 
-t.test('reload changes the secret and the addresses while the cluster serves', async (t) => {
+longTest('reload changes the secret and the addresses while the cluster serves', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--fabric', 'tcp', ...local);
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });

@@ -11,6 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 import { changeMembers, noteMembership } from '../../src/operations/members/membership.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
+import { longTest } from '../support/long-test.js';
 import { type Ran, run, whyNoNamespaces } from '../support/network.js';
 import { hasEnded } from '../support/processes.js';
 import { steadyTiming } from '../support/timing.js';
@@ -51,7 +52,7 @@ t.test('a node with another lease is refused until it has the same, and status s
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('lease times change while all serve, and not while one is away', async (t) => {
+longTest('lease times change while all serve, and not while one is away', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
@@ -88,7 +89,7 @@ t.test('lease times change while all serve, and not while one is away', async (t
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('durability changes while all serve, and a crash behind that loses nothing', async (t) => {
+longTest('durability changes while all serve, and a crash behind that loses nothing', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });

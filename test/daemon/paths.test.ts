@@ -5,6 +5,7 @@ import { cutOneWay, failSwitch } from '../faults/gray-faults.js';
 import type { NodeConfig } from '../../src/api/config/config.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
+import { longTest } from '../support/long-test.js';
 import { run, whyNoNamespaces } from '../support/network.js';
 import { steadyTiming } from '../support/timing.js';
 
@@ -88,7 +89,7 @@ void t.test('the replication network fails', { skip: whyNoNamespaces() ?? false 
   t.same(cluster.leftovers(), []);
 });
 
-void t.test('IPv6, and a preferred address that the host lacks', async (t) => {
+longTest('IPv6, and a preferred address that the host lacks', async (t) => {
   const cluster = await LiveCluster.init(
     t,
     '--nodes',

@@ -32,7 +32,7 @@ void t.test('active backups', { skip: whyNoNamespaces() ?? false, timeout }, asy
     "the primary's falcond dies, again and again": daemonDies,
     'the primary is cut off, and joined again': partition,
     'an operator asks for a resync': resyncOnRequest,
-    'a host is lost with its disk, and an empty one takes its place': hostIsReplaced,
+    ...(allRounds && { 'a host is lost with its disk, and an empty one takes its place': hostIsReplaced }),
     'nothing is lost, and down leaves nothing': down,
   });
 });

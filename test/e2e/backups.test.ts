@@ -124,16 +124,17 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
   t.equal(pointSum(first.file), firstSum, 'the first point is as it was');
 
   // long/disks/second-site promotes a standby, and fails back.
-  await t.test('a standby follows the repository', async (t) => {
-    const second = join(folder, 'second');
-    t.match(await falcon('restore', second, repository, '--at', 'early'), { status: 0 });
-    t.match(await falcon('standby', second, '--from', `vault:${repository}`), { status: 0 });
-    const { file } = (await pointsOf(repository)).at(-1)!;
-    for (const node of ['h1', 'h3']) t.ok(shows(`${file}.1`, join(second, node, 'disks/disk1.raw')), node);
-    t.match(await falcon('health', second), { out: /is a standby of vault:\S+, with a lag of/ });
-    t.match(await falcon('up', second), { status: 8, err: /STANDBY_REFUSED/ });
-    t.match(await falcon('up', second, '--promote'), { status: 8, err: /TWIN_RUNNING/ });
-  });
+  if (allRounds)
+    await t.test('a standby follows the repository', async (t) => {
+      const second = join(folder, 'second');
+      t.match(await falcon('restore', second, repository, '--at', 'early'), { status: 0 });
+      t.match(await falcon('standby', second, '--from', `vault:${repository}`), { status: 0 });
+      const { file } = (await pointsOf(repository)).at(-1)!;
+      for (const node of ['h1', 'h3']) t.ok(shows(`${file}.1`, join(second, node, 'disks/disk1.raw')), node);
+      t.match(await falcon('health', second), { out: /is a standby of vault:\S+, with a lag of/ });
+      t.match(await falcon('up', second), { status: 8, err: /STANDBY_REFUSED/ });
+      t.match(await falcon('up', second, '--promote'), { status: 8, err: /TWIN_RUNNING/ });
+    });
 
   await t.test('on a schedule, to another machine', async (t) => {
     const target = `vault:${repository}`;

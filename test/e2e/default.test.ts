@@ -45,7 +45,7 @@ void t.test(
       'a guest without a daemon is waited for': lastGuestWaits,
       "the primary's QEMU dies": qemuDies,
       "the primary's QEMU hangs": qemuHangs,
-      'an initial sync continues under another primary': initialSyncContinues,
+      ...(allRounds && { 'an initial sync continues under another primary': initialSyncContinues }),
       "the primary's disk fills up": volumeFills,
       'a primary that served alone is waited for': lastCopy,
       'the guest reboots': reboot,

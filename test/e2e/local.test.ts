@@ -8,6 +8,7 @@ import { nodePaths } from '../../src/api/directory/cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
+import { longTest } from '../support/long-test.js';
 import { steadyTiming } from '../support/timing.js';
 
 const local = ['--vm', 'none', '--hosts', 'local'];
@@ -93,7 +94,7 @@ t.test('what was committed is there after all were killed', async (t) => {
   t.same(cluster.leftovers(), []);
 });
 
-t.test('a minority makes no progress, a majority does, and who comes back follows', async (t) => {
+longTest('a minority makes no progress, a majority does, and who comes back follows', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
   t.match(await cluster.up(), { status: 0 });
   const first = await cluster.primary();
@@ -169,7 +170,7 @@ t.test(
   },
 );
 
-t.test('over TCP: transfer, death, return', async (t) => {
+longTest('over TCP: transfer, death, return', async (t) => {
   const cluster = await LiveCluster.init(
     t,
     '--nodes',

@@ -1,7 +1,7 @@
 /** While a VM's guest is on its way from libvirt, no member but the one that waits for it starts a guest, whichever hosts die. */
 import t from 'tap';
 
-import { shareOf } from '../support/rounds.js';
+import { allRounds } from '../support/rounds.js';
 import { Drill } from './drill.js';
 import { scriptedPlan } from './drill-run.js';
 
@@ -37,7 +37,7 @@ async function adopt(seed: number, guarded: boolean): Promise<number[]> {
 }
 
 void t.test('only the first host starts a guest, and the VM is protected once it has arrived', async (t) => {
-  for (let seed = 1; seed <= shareOf(seeds); seed++)
+  for (let seed = 1; seed <= (allRounds ? seeds : 1); seed++)
     t.same(await adopt(seed, true), [origin], `seed ${seed}`);
 });
 

@@ -1,3 +1,3 @@
 import { testClients } from './client-tests.js';
 
-testClients(Number(process.env['SEED'] ?? 1), Number(process.env['SEEDS'] ?? 2));
+testClients(Number(process.env['SEED'] ?? 1), Number(process.env['SEEDS'] ?? 1));

@@ -3,6 +3,7 @@ import t, { type Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { allRounds } from '../support/rounds.js';
 import { isPrimary, syncOpOf } from './engine.js';
 import { Life } from './life.js';
 import { plantInPlane } from './plane-faults.js';
@@ -49,7 +50,8 @@ for (const modes of [
   ['compared', 'active'],
   ['compared', 'auto'],
   ['synchronised', 'auto'],
-] as const satisfies Modes[]) {
+] satisfies Modes[]) {
+  if (!allRounds && modes[1] === 'auto') continue;
   void t.test(`${modes[0]}, ${modes[1]} backups`, async (t) => {
     const life = await isolatePrimaries(t, Number(process.env['SEED'] ?? 1), modes);
     t.ok(life.world.forkedBoots.size > 0, 'a guest had input that was cut from its log');

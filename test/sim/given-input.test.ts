@@ -2,6 +2,7 @@
 import t, { type Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
+import { allRounds } from '../support/rounds.js';
 import { Life } from './life.js';
 import { plantInPlane } from './plane-faults.js';
 import type { SimNode } from './world.js';
@@ -117,7 +118,7 @@ async function cutFromEveryLog(
 }
 
 // With `passive` no acknowledgement leaves before its epoch. `auto` begins with passive backups.
-for (const backups of ['active', 'auto'] as const) {
+for (const backups of allRounds ? (['active', 'auto'] as const) : (['auto'] as const)) {
   void t.test(`acknowledged input survives a cut from every log, with ${backups} backups`, async (t) => {
     const { life, cuts } = await cutFromEveryLog(t, Number(process.env['SEED'] ?? 1), backups);
     t.ok(cuts > 0, `output had left while the log was not committed, and then it was cut: ${cuts} times`);

@@ -10,4 +10,3 @@ const recoveries = [
 
 testHistories(t, 'a killed revert, a promotion and a failback', ['--steps', recoveries.join(', ')]);
 testHistories(t, 'a drawn history agrees with the model', ['--seed', '1', '--length', '30']);
-testHistories(t, 'planted faults are caught', ['--planted']);

@@ -1,6 +1,7 @@
 /** A backup's host stops without breaking its connections, and its socket takes nothing: the others go on under load. */
 import t from 'tap';
 
+import { shareOf } from '../support/rounds.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import { requestFrame } from './run.js';
 
@@ -8,7 +9,7 @@ import { requestFrame } from './run.js';
 const everySteps = 2;
 const requestBytes = 1400;
 
-for (const seed of [1, 2]) {
+for (let seed = 1; seed <= shareOf(2); seed++) {
   void t.test(`seed ${seed}`, async (t) => {
     const { world, checkers } = calmWorld(t, seed);
     let requests = 0;

@@ -26,7 +26,7 @@ export function testMachineChanges(coverage: Coverage): void {
         let steps = 0;
         t.match(await run({ onSteps: (count) => (steps = count) }), { boots: 1 });
         t.ok(steps >= 5, `it has ${steps} steps`);
-        for (let step = 0; step < steps; step++) {
+        for (let step = 0; step < steps; step += coverage === 'all' ? 1 : 2) {
           if (!variantsOf(layouts, step, coverage).includes(layouts[seed]!)) continue;
           for (const crash of variantsOf(crashes, step, coverage))
             if (crash.member !== away)

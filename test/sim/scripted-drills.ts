@@ -20,9 +20,14 @@ export const scripts: readonly { name: string; seed: number; episodes: Episode[]
   })),
 ];
 
-/** A kind of `undefined` stands for the defaults of a new cluster. */
-export function testDrills(kinds: readonly (BackupSetting | undefined)[], coverage: Coverage): void {
+/** A kind of `undefined` stands for the defaults of a new cluster. `share`: how many of the scripts, evenly spread. */
+export function testDrills(
+  kinds: readonly (BackupSetting | undefined)[],
+  coverage: Coverage,
+  share = scripts.length,
+): void {
   for (const [index, { name, seed, episodes, expected }] of scripts.entries()) {
+    if ((index * share) % scripts.length >= share) continue;
     for (const backups of variantsOf(kinds, index, coverage)) {
       void t.test(`${backups ?? 'default'} backups: ${name}`, async (t) => {
         const result = await runDrill(scriptedPlan(seed, episodes, { backups }));

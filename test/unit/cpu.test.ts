@@ -1,4 +1,4 @@
-/** Choosing a CPU model, and comparing the CPUs of hosts. The hosts are made up; test/kvm/cpu.test.ts asks a real one. */
+/** Choosing a CPU model, and comparing the CPUs of hosts. The hosts are made up; long/hosts/kvm-cpu asks a real one. */
 import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 

@@ -1,4 +1,4 @@
-/** kvm/cpu in the Intel test bed. */
+/** long/hosts/kvm-cpu in the Intel test bed. */
 process.env['FALCON_KVM'] = 'intel';
 
-await import('../../kvm/cpu.test.js');
+await import('../hosts/kvm-cpu.test.js');

@@ -2,4 +2,4 @@
 
 import { testClients } from '../../sim/client-tests.js';
 
-testClients(3, 18);
+testClients(2, 19);

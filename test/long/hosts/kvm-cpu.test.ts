@@ -3,9 +3,9 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { repositoryRoot } from '../../src/lib/root.js';
-import { runWithKvm } from '../support/kvm.js';
-import type { CpuResults } from './cpu-inside.js';
+import { repositoryRoot } from '../../../src/lib/root.js';
+import { runWithKvm } from '../../support/kvm.js';
+import type { CpuResults } from '../../kvm/cpu-inside.js';
 
 const timeoutMs = 400_000;
 t.setTimeout(2 * timeoutMs);

@@ -3,13 +3,13 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync 
 
 import t from 'tap';
 
-import { guestAddress } from '../../cluster/demo/libvirt-host.js';
-import { filterDomain } from '../../src/adapters/libvirt/domain-filter.js';
-import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
-import { loadConfig, mediaDirectory, nodePaths } from '../../src/api/directory/cluster.js';
-import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
-import { Shop } from '../support/libvirt.js';
-import { whyNoNamespaces } from '../support/network.js';
+import { guestAddress } from '../../../cluster/demo/libvirt-host.js';
+import { filterDomain } from '../../../src/adapters/libvirt/domain-filter.js';
+import { DomainXml } from '../../../src/adapters/libvirt/domain-xml.js';
+import { loadConfig, mediaDirectory, nodePaths } from '../../../src/api/directory/cluster.js';
+import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';
+import { Shop } from '../../support/libvirt.js';
+import { whyNoNamespaces } from '../../support/network.js';
 
 const timeout = 600_000;
 t.setTimeout(timeout);
