@@ -91,7 +91,7 @@ test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|p
 
 test-softroce: ## run only the tests on soft-RoCE, and skip none
 	@$(PREPARE) typescript native-tests cluster/softroce/test-packages
-	@cluster/build/run-tests softroce
+	@cluster/build/run-tests long/members/verbs
 
 sanitize: ## run the native tests with sanitizers: SANITIZERS="address thread"
 	@$(PREPARE) typescript cluster/packages test/native/packages

@@ -65,7 +65,7 @@ export function parseTap(output: string): Pick<Run, 'cases' | 'planned'> {
   return { cases, planned };
 }
 
-/** softroce/verbs runs these in the test bed. A host with an RDMA device also runs those that leave its links alone. */
+/** softroce/verbs and long/members/verbs run these in the test bed. A host with an RDMA device also runs those that leave its links alone. */
 const inBedOnly = existsSync('/dev/infiniband') ? /_verbs_link_/ : /_verbs_/;
 
 /** `rounds`: variables that shorten the randomised cases. */

@@ -24,6 +24,9 @@ export const verbsPrograms: readonly Part[] = [
   },
   // It needs an address that the kernel fails to resolve, which takes a device.
   { title: 'a reactor', command: program('reactor_verbs_test') },
+];
+
+export const verbsFaults: readonly Part[] = [
   { title: 'faults', command: program('fabric_verbs_faults_test') },
   { title: 'links and devices', command: program('fabric_verbs_link_test') },
 ];

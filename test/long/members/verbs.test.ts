@@ -1,4 +1,4 @@
-/** The cases of softroce/verbs with all their rounds. */
-import { testInBed, verbsPrograms } from '../../softroce/programs.js';
+/** The cases of softroce/verbs with all their rounds, and those with faults. */
+import { testInBed, verbsFaults, verbsPrograms } from '../../softroce/programs.js';
 
-await testInBed(verbsPrograms);
+await testInBed([...verbsPrograms, ...verbsFaults]);
