@@ -94,15 +94,15 @@ void t.test('a dirty log names the extents that were written', async (t) => {
     log.writeUInt32LE(count, 8 + 16 * index);
     log.writeBigUInt64LE(bits, 12 + 16 * index);
   }
-    t.same(dirtyExtentsOf(log, 2 * mebibyte, 10 * mebibyte), [
-      [0, 2],
-      [9, 1],
-    ]);
-    for (const misfit of [
-      () => dirtyExtentsOf(log, 2 * mebibyte, 9 * mebibyte),
-      () => dirtyExtentsOf(log.subarray(0, -8), 2 * mebibyte, 10 * mebibyte),
-    ])
-      t.throws(misfit, { code: 'GUEST_STATE_INVALID' });
+  t.same(dirtyExtentsOf(log, 2 * mebibyte, 10 * mebibyte), [
+    [0, 2],
+    [9, 1],
+  ]);
+  for (const misfit of [
+    () => dirtyExtentsOf(log, 2 * mebibyte, 9 * mebibyte),
+    () => dirtyExtentsOf(log.subarray(0, -8), 2 * mebibyte, 10 * mebibyte),
+  ])
+    t.throws(misfit, { code: 'GUEST_STATE_INVALID' });
 });
 
 void t.test('a dirty log of writes all over a large disk gives a bounded number of runs', (t) => {

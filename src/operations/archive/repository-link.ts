@@ -160,7 +160,7 @@ export async function serveRepository(
   };
   let repository: OpenRepository | null = null;
   using interrupt = new Interrupt();
-  let silence: NodeJS.Timeout | undefined;
+  let silence: NodeJS.Timeout | undefined = undefined;
   const { context, stop } = remoteContext(sendMessage, () => {
     interrupt.check();
     silence?.refresh();

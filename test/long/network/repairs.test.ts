@@ -36,7 +36,7 @@ void t.test(`${repairs} repairs`, { skip: whyNoNamespaces() ?? false, timeout },
   const relay = `process.stdin.pipe(net.connect(8, '${guestAddress}')).pipe(process.stdout)`;
   const client = site.session('client', process.execPath, '-e', relay);
 
-  const count = async (): Promise<number> => (await cluster.replica(node)).backups!.repairs!.count;
+  const count = async (): Promise<number> => (await cluster.replica(node)).backups!.repairs.count;
   const before = await count();
   for (let request = 0; request < 10 * repairs && (await count()) - before < repairs; request++) {
     await client.request('');
