@@ -25,10 +25,13 @@ export function refuseStranger(
   replicas: readonly ReplicaStatus[],
   builds: ReadonlyMap<string, Build>,
 ): void {
-  if (build.hasOlderGuest === true)
+  // That is how a primary of 0.4.0 reports such a guest. No newer QEMU loads its checkpoints.
+  const older =
+    build.hasOlderGuest === true ? node : replicas.find(({ usage }) => usage?.uptimeMs === null)?.node;
+  if (older !== undefined)
     throw new FalconError(
       'VERSION_MISMATCH',
-      `the guest of ${node} runs on a QEMU of a release before 0.4.0. Install 0.4.0, rebuild vm.qemu if it is set, and run falcon restart with that first`,
+      `the guest of ${older} runs on a QEMU of a release before 0.4.0. Install 0.4.0, rebuild vm.qemu if it is set, and run falcon restart with that first`,
     );
   const { protocol, storage } = build.formats;
   const others = replicas.filter((other) => other.node !== node);

@@ -264,6 +264,7 @@ void t.test('a test load finds a state that does not fit, and runs no command', 
   for (const damaged of [
     { sections: state.sections.slice(1) },
     { devices: state.devices.subarray(0, 2000) },
+    { devices: Buffer.from(state.devices.toString('latin1').replace(/(?<=FMOR[^]{5})@/, '/'), 'latin1') },
   ]) {
     writeFileSync(wrong, composeState({ ...state, ...damaged }));
     await t.rejects(machine.execute('falcon-test-state', { path: wrong }), /GUEST_STATE_INVALID/);

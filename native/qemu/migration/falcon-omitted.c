@@ -392,14 +392,16 @@ static const Record *find_record(const char *key)
     return NULL;
 }
 
-static void load_record(QEMUFile *f)
+static void load_record(QEMUFile *f, bool is_first)
 {
     Words words = { .loading = true, .values = record_values };
     char key[256];
     const Record *record;
     guint at;
 
-    if (!qemu_get_counted_string(f, key)) {
+    /* 0.4.0 repeats its records by QOM path.  Before it there are only those. */
+    if (!qemu_get_counted_string(f, key) ||
+        (is_first && key[0] != ADDRESS_MARK)) {
         qemu_file_set_error(f, -EINVAL);
         return;
     }
@@ -419,15 +421,16 @@ static void load_record(QEMUFile *f)
 
 int falcon_omitted_load(QEMUFile *f)
 {
-    uint32_t count;
+    uint32_t count, at;
 
     find_records();
     mark_caches_unknown(NULL, NULL);
     if (qemu_get_be32(f) != MAGIC) {
         return -EINVAL;
     }
-    for (count = qemu_get_be32(f); count && !qemu_file_get_error(f); count--) {
-        load_record(f);
+    count = qemu_get_be32(f);
+    for (at = 0; at < count && !qemu_file_get_error(f); at++) {
+        load_record(f, at == 0);
     }
     return qemu_file_get_error(f);
 }
