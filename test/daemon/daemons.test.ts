@@ -20,7 +20,7 @@ import { steadyTiming } from '../support/timing.js';
 const local = ['--vm', 'none', '--hosts', 'local'];
 t.setTimeout(300_000);
 
-t.test('durability memory: a clean stop and a failed start are no loss, a crash is', async (t) => {
+longTest('durability memory: a clean stop and a failed start are no loss, a crash is', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--durability', 'memory', ...local);
   t.match(await cluster.up(), { status: 0 });
   const before = await cluster.primary();

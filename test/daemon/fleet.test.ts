@@ -11,6 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { changeSimulated, readSimulated } from '../../src/manager/simulator.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { allRounds } from '../support/rounds.js';
 
 const timeoutMs = 300_000;
 const soonMs = 60_000;
@@ -109,36 +110,38 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
     done(`up ${directory} --node ${primary?.node}`);
   });
 
-  await t.test('maintenance', async (t) => {
-    const on = (host: string): number =>
-      vms().filter(({ members }) => members.some((member) => member.host === host)).length;
-    t.ok(on('h3') > 0);
-    t.match(done('host maintain h3'), /h3 has no replicas/);
-    t.equal(on('h3'), 0, 'they live elsewhere');
-    t.match(done('host list'), /h3 +Ineligible \(maintenance\)/);
-    t.match(done('host maintain h3 --over'), /can be used again/);
-    await isProtected();
-  });
-
-  await t.test(
-    'many hosts are silent at once: the network is suspected, and no power is switched',
-    async (t) => {
-      const silent = ['h3', 'h4', 'h5'];
-      const before = silent.map((host) => readSimulated(script(host)).orders);
-      for (const host of silent) changeSimulated(script(host), { health: 'silent' });
-      const isSuspected = (): boolean =>
-        hosts().filter(({ name, why }) => silent.includes(name) && why.includes('the network is suspected'))
-          .length === silent.length;
-      t.ok(await waitUntil(isSuspected, polling), JSON.stringify(hosts()));
-      for (const host of silent) changeSimulated(script(host), { health: 'well' });
-      for (const host of silent) await becomes(host, 'Available');
-      t.same(
-        silent.map((host) => readSimulated(script(host)).orders),
-        before,
-      );
+  if (allRounds)
+    await t.test('maintenance', async (t) => {
+      const on = (host: string): number =>
+        vms().filter(({ members }) => members.some((member) => member.host === host)).length;
+      t.ok(on('h3') > 0);
+      t.match(done('host maintain h3'), /h3 has no replicas/);
+      t.equal(on('h3'), 0, 'they live elsewhere');
+      t.match(done('host list'), /h3 +Ineligible \(maintenance\)/);
+      t.match(done('host maintain h3 --over'), /can be used again/);
       await isProtected();
-    },
-  );
+    });
+
+  if (allRounds)
+    await t.test(
+      'many hosts are silent at once: the network is suspected, and no power is switched',
+      async (t) => {
+        const silent = ['h3', 'h4', 'h5'];
+        const before = silent.map((host) => readSimulated(script(host)).orders);
+        for (const host of silent) changeSimulated(script(host), { health: 'silent' });
+        const isSuspected = (): boolean =>
+          hosts().filter(({ name, why }) => silent.includes(name) && why.includes('the network is suspected'))
+            .length === silent.length;
+        t.ok(await waitUntil(isSuspected, polling), JSON.stringify(hosts()));
+        for (const host of silent) changeSimulated(script(host), { health: 'well' });
+        for (const host of silent) await becomes(host, 'Available');
+        t.same(
+          silent.map((host) => readSimulated(script(host)).orders),
+          before,
+        );
+        await isProtected();
+      },
+    );
 
   await t.test('host HA is switched off for a zone', (t) => {
     done('ha disable --zone a');
@@ -147,22 +150,23 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
     t.end();
   });
 
-  await t.test('all members of the manager stop at once, and two of them start again', async (t) => {
-    const before = done('ha set --json');
-    const told = done(`events ${directory} --json`);
-    done(`down ${directory}`);
-    done(`up ${directory} --no-wait`);
-    const rows = JSON.parse(falcon(`status ${directory} --json`).out || '[]') as StatusRow[];
-    const last = rows.at(-1);
-    if (last !== undefined && !('error' in last)) signal(last.pid, 'SIGKILL');
-    t.same(done('ha set --json'), before);
-    t.same(
-      hosts().map(({ name }) => name),
-      names,
-    );
-    t.equal(hosts().find(({ name }) => name === 'h2')?.healthy, false);
-    t.ok(done(`events ${directory} --json`).startsWith(told.slice(0, 1000)), 'the story goes on');
-  });
+  if (allRounds)
+    await t.test('all members of the manager stop at once, and two of them start again', async (t) => {
+      const before = done('ha set --json');
+      const told = done(`events ${directory} --json`);
+      done(`down ${directory}`);
+      done(`up ${directory} --no-wait`);
+      const rows = JSON.parse(falcon(`status ${directory} --json`).out || '[]') as StatusRow[];
+      const last = rows.at(-1);
+      if (last !== undefined && !('error' in last)) signal(last.pid, 'SIGKILL');
+      t.same(done('ha set --json'), before);
+      t.same(
+        hosts().map(({ name }) => name),
+        names,
+      );
+      t.equal(hosts().find(({ name }) => name === 'h2')?.healthy, false);
+      t.ok(done(`events ${directory} --json`).startsWith(told.slice(0, 1000)), 'the story goes on');
+    });
 
   const story = done(`events ${directory} --json --node h2`)
     .trim()

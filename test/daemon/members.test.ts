@@ -27,7 +27,7 @@ async function isMissed(cluster: LiveCluster, node: string): Promise<void> {
   await waitUntil(noticed, { timeoutMs: 60_000, everyMs: 50 });
 }
 
-t.test('a node with another lease is refused until it has the same, and status says so', async (t) => {
+longTest('a node with another lease is refused until it has the same, and status says so', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
@@ -128,7 +128,7 @@ t.test('what commands have changed is no change for reload', async (t) => {
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('down also stops a member whose removal was interrupted', async (t) => {
+longTest('down also stops a member whose removal was interrupted', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
   t.match(await cluster.up(), { status: 0 });
   const { node, pid } = (await cluster.replicas()).find(({ role }) => role !== 'primary')!;

@@ -136,58 +136,68 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
       t.match(await falcon('up', second, '--promote'), { status: 8, err: /TWIN_RUNNING/ });
     });
 
-  await t.test('on a schedule, to another machine', async (t) => {
-    const target = `vault:${repository}`;
-    const count = async (): Promise<number> => (await pointsOf(repository)).length;
-    const before = await count();
-    t.match(await falcon('backup', directory), { status: 2, err: /no schedule/ });
-    t.match(await falcon('schedule', directory, '--to', 'vault:/no/such/place'), {
-      status: 8,
-      err: /h1 cannot write.*no directory/,
-    });
-    t.match(await falcon('schedule', directory, '--to', target, '--every', '2h'), {
-      status: 0,
-      out: /every 2 h/,
-    });
-    t.ok(
-      await soon(async () => (await cluster.primary()).schedule?.last?.ok === true),
-      'the first runs at once',
-    );
+  if (allRounds)
+    await t.test('on a schedule, to another machine', async (t) => {
+      const target = `vault:${repository}`;
+      const count = async (): Promise<number> => (await pointsOf(repository)).length;
+      const before = await count();
+      t.match(await falcon('backup', directory), { status: 2, err: /no schedule/ });
+      t.match(await falcon('schedule', directory, '--to', 'vault:/no/such/place'), {
+        status: 8,
+        err: /h1 cannot write.*no directory/,
+      });
+      t.match(await falcon('schedule', directory, '--to', target, '--every', '2h'), {
+        status: 0,
+        out: /every 2 h/,
+      });
+      t.ok(
+        await soon(async () => (await cluster.primary()).schedule?.last?.ok === true),
+        'the first runs at once',
+      );
 
-    const old = await withProtection(cluster);
-    cluster.signalHost(old, 'SIGKILL');
-    const next = await cluster.primary(old.view);
-    await write(14, 1);
-    // long/hosts/schedule waits for the interval instead.
-    t.match(await falcon('backup', directory), { status: 0 });
-    const ranThere = async (): Promise<boolean> =>
-      (await cluster.primary()).schedule?.last?.detail.endsWith(next.node) === true;
-    t.ok(await soon(ranThere), 'the next primary has the schedule');
-    const points = await pointsOf(directory);
-    t.match(points.slice(before), [{ kind: 'incremental' }, { kind: 'incremental' }]);
-    t.equal(pointSum(points.at(-1)!.file), await guestSum());
+      const old = await withProtection(cluster);
+      cluster.signalHost(old, 'SIGKILL');
+      const next = await cluster.primary(old.view);
+      await write(14, 1);
+      // long/hosts/schedule waits for the interval instead.
+      t.match(await falcon('backup', directory), { status: 0 });
+      const ranThere = async (): Promise<boolean> =>
+        (await cluster.primary()).schedule?.last?.detail.endsWith(next.node) === true;
+      t.ok(await soon(ranThere), 'the next primary has the schedule');
+      const points = await pointsOf(directory);
+      t.match(points.slice(before), [{ kind: 'incremental' }, { kind: 'incremental' }]);
+      t.equal(pointSum(points.at(-1)!.file), await guestSum());
 
-    t.match(await falcon('schedule', directory, '--every', '1h'), { status: 0, out: /every 1 h to vault:/ });
-    t.match(await cluster.up('--node', old.node), { status: 0 });
-    await withProtection(cluster);
-    writeFileSync(away, '');
-    t.match(await falcon('backup', directory), { status: 1, err: /No route to host/ });
-    t.match(await falcon('health', directory), {
-      status: 1,
-      out: /^PROTECTED: .*backup has failed.*No route to host/,
+      t.match(await falcon('schedule', directory, '--every', '1h'), {
+        status: 0,
+        out: /every 1 h to vault:/,
+      });
+      t.match(await cluster.up('--node', old.node), { status: 0 });
+      await withProtection(cluster);
+      writeFileSync(away, '');
+      t.match(await falcon('backup', directory), { status: 1, err: /No route to host/ });
+      t.match(await falcon('health', directory), {
+        status: 1,
+        out: /^PROTECTED: .*backup has failed.*No route to host/,
+      });
+      rmSync(away);
+      t.match(await falcon('sync', directory, '--node', old.node, '--whole'), { status: 0 });
+      t.match(await makePoint(directory), { kind: 'full' }, 'a repair of the disks ends the chain');
+      await withProtection(cluster);
+      t.match(await falcon('health', directory), { status: 0 });
+      t.match(await falcon('points', 'verify', directory), { status: 0 });
     });
-    rmSync(away);
-    t.match(await falcon('sync', directory, '--node', old.node, '--whole'), { status: 0 });
-    t.match(await makePoint(directory), { kind: 'full' }, 'a repair of the disks ends the chain');
-    await withProtection(cluster);
-    t.match(await falcon('health', directory), { status: 0 });
-    t.match(await falcon('points', 'verify', directory), { status: 0 });
-  });
 
   await t.test('a site that another has replaced is cut off, and keeps its guest', async (t) => {
     const { config } = cluster.place;
     const sshAnswers = (): Promise<boolean> =>
       portAnswers({ ...config, vm: { ...qemuVmOf(config), port: 22 } });
+    if (!allRounds) {
+      t.match(await falcon('schedule', directory, '--to', `vault:${repository}`, '--every', '1h'), {
+        status: 0,
+      });
+      t.ok(await soon(async () => (await cluster.primary()).schedule?.last?.ok === true), 'it has run');
+    }
     const { pid } = (await cluster.primary()).guest;
     t.ok(await sshAnswers());
     changeOwner(repository, { cluster: 'successor', id: null }, machineIdentity(qemuVmOf(config)));

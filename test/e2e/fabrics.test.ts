@@ -9,13 +9,14 @@ import { signal } from '../../src/lib/processes.js';
 import { type FabricBed, FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { netScript, run, whyNoNamespaces } from '../support/network.js';
+import { allRounds } from '../support/rounds.js';
 import { steadyTiming } from '../support/timing.js';
 
 const cannot = whyNoNamespaces();
 const timeoutMs = 300_000;
 t.setTimeout(4 * timeoutMs);
 
-for (const fabric of ['shm', 'tcp'] as const) {
+for (const fabric of allRounds ? (['shm', 'tcp'] as const) : (['tcp'] as const)) {
   t.test(fabric, { timeout: timeoutMs, ...(cannot === null ? {} : { skip: cannot }) }, async (t) => {
     let directory = '';
     const net = (verb: string, node: number): void => {

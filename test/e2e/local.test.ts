@@ -53,7 +53,7 @@ t.test('up, status, transfer-leader, down', async (t) => {
   t.match(await falcon('status', cluster.directory), { status: 4, err: /DAEMON_UNREACHABLE/ });
 });
 
-void t.test('a backup answers for a primary that the command cannot reach', async (t) => {
+longTest('a backup answers for a primary that the command cannot reach', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
   cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
@@ -119,7 +119,7 @@ longTest('a minority makes no progress, a majority does, and who comes back foll
   t.same(cluster.leftovers(), []);
 });
 
-t.test('a damaged log is reported, and fetched from the peers', async (t) => {
+longTest('a damaged log is reported, and fetched from the peers', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();

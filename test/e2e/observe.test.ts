@@ -8,6 +8,7 @@ import type { EventRecord } from '../../src/api/admin/events.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
+import { longTest } from '../support/long-test.js';
 
 const local = ['--nodes', '3', '--vm', 'none', '--hosts', 'local'];
 const patience = { timeoutMs: 60_000, everyMs: 100 };
@@ -79,7 +80,7 @@ await t.test('a failover, as health and events show it', async (t) => {
   t.same(await once(follower, 'close'), [0, null]);
 });
 
-await t.test('leadership returns to the preferred member', async (t) => {
+longTest('leadership returns to the preferred member', async (t) => {
   const cluster = await LiveCluster.init(t, ...local);
   cluster.configure(({ nodes }) => ({
     nodes: nodes.map((node) => (node.name === 'h3' ? { ...node, priority: 5 } : node)),

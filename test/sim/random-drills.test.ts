@@ -1,3 +1,3 @@
 import { testRandomDrills } from './seeds.js';
 
-testRandomDrills(1, 6);
+testRandomDrills(1, 2);

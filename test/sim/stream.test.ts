@@ -1,4 +1,4 @@
-/** A death at each step of an epoch and of an activation. Switches and failovers are in test/sim/stream-drills. */
+/** A death at each step of an epoch and of an activation. Switches and failovers are in long/simulator/stream-drills. */
 import t from 'tap';
 
 import { runDrill, scriptedPlan } from './drill-run.js';

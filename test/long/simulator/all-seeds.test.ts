@@ -4,7 +4,6 @@ process.env['FALCON_ALL_ROUNDS'] = '1';
 await Promise.all([
   import('../../sim/adoption.test.js'),
   import('../../sim/bootstrap-lost.test.js'),
-  import('../../sim/continued.test.js'),
   import('../../sim/early-input.test.js'),
   import('../../sim/given-input.test.js'),
   import('../../sim/given-up.test.js'),

@@ -1,4 +1,4 @@
-/** The drills of test/sim/stream-drills with five members, and the seeds that follow those of test/sim/random-drills. */
+/** The drills of stream-drills with five members, and the seeds that follow those of test/sim/random-drills. */
 
 import { testRandomDrills } from '../../sim/seeds.js';
 import { testScripts, testSteps } from '../../sim/stream-tests.js';
@@ -7,4 +7,4 @@ import { validateTraces } from '../../sim/trace-validation.js';
 validateTraces();
 testSteps(/^(?!activation for a failover)/, 5);
 testScripts(5);
-testRandomDrills(7, 34);
+testRandomDrills(3, 38);

@@ -1,10 +1,9 @@
 /** Backups that hold the same epoch as a new primary continue the stream. The checkers compare each guest that is activated. */
 import t from 'tap';
 
-import { allRounds } from '../support/rounds.js';
-import { scriptedPlan } from './drill-run.js';
-import { Drill } from './drill.js';
-import { killAtStep, streamSteps } from './stream-steps.js';
+import { scriptedPlan } from '../../sim/drill-run.js';
+import { Drill } from '../../sim/drill.js';
+import { killAtStep, streamSteps } from '../../sim/stream-steps.js';
 
 const seeds = 10;
 
@@ -33,7 +32,10 @@ async function failOver(seed: number, members: number, times: number): Promise<n
   }
 }
 
-for (const [members, times] of [[3, 1], ...(allRounds ? [[5, 2] as const] : [])] as const) {
+for (const [members, times] of [
+  [3, 1],
+  [5, 2],
+] as const) {
   void t.test(`${members} members: clients are served without a resync`, async (t) => {
     let continued = 0;
     for (let seed = 1; seed <= seeds; seed++) continued += await failOver(seed, members, times);

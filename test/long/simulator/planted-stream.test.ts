@@ -3,16 +3,16 @@ import { writeFileSync } from 'node:fs';
 
 import t from 'tap';
 
-import { NativePlane } from '../../src/adapters/addon/native-plane.js';
-import { InSyncSet } from '../../src/guest/in-sync.js';
-import { messageOf } from '../../src/lib/errors.js';
-import { type Episode, runDrill, scriptedPlan } from './drill-run.js';
-import { exchange } from './exchange.js';
-import type { GuestMemoryImage } from './guest.js';
-import { pagesOf } from './host-storage.js';
-import { plantInPlane } from './plane-faults.js';
-import { streamSteps } from './stream-steps.js';
-import type { SimNode } from './world.js';
+import { NativePlane } from '../../../src/adapters/addon/native-plane.js';
+import { InSyncSet } from '../../../src/guest/in-sync.js';
+import { messageOf } from '../../../src/lib/errors.js';
+import { type Episode, runDrill, scriptedPlan } from '../../sim/drill-run.js';
+import { exchange } from '../../sim/exchange.js';
+import type { GuestMemoryImage } from '../../sim/guest.js';
+import { pagesOf } from '../../sim/host-storage.js';
+import { plantInPlane } from '../../sim/plane-faults.js';
+import { streamSteps } from '../../sim/stream-steps.js';
+import type { SimNode } from '../../sim/world.js';
 
 interface Fault {
   readonly name: string;

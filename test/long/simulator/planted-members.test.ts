@@ -1,16 +1,16 @@
 /** Members that cannot store a membership lag behind it. The rules keep that safe, and faults planted in them are caught. */
 import t from 'tap';
 
-import { NativePlane } from '../../src/adapters/addon/native-plane.js';
-import { Core } from '../../src/consensus/core.js';
-import { changed, restated } from '../../src/consensus/membership.js';
-import { messageOf } from '../../src/lib/errors.js';
-import type { Drill } from './drill.js';
-import { isPrimary } from './engine.js';
-import { exchange } from './exchange.js';
-import { addMember, withMembers } from './member-drills.js';
-import { changeMembers } from './members.js';
-import type { SimNode } from './world.js';
+import { NativePlane } from '../../../src/adapters/addon/native-plane.js';
+import { Core } from '../../../src/consensus/core.js';
+import { changed, restated } from '../../../src/consensus/membership.js';
+import { messageOf } from '../../../src/lib/errors.js';
+import type { Drill } from '../../sim/drill.js';
+import { isPrimary } from '../../sim/engine.js';
+import { exchange } from '../../sim/exchange.js';
+import { addMember, withMembers } from '../../sim/member-drills.js';
+import { changeMembers } from '../../sim/members.js';
+import type { SimNode } from '../../sim/world.js';
 
 type Remove = (primary: SimNode, node: SimNode) => void;
 

@@ -3,11 +3,11 @@ import { register } from 'node:module';
 
 import t from 'tap';
 
-import { messageOf } from '../../src/lib/errors.js';
-import { type CoreFault, coreFaults } from './core-faults.js';
+import { messageOf } from '../../../src/lib/errors.js';
+import { type CoreFault, coreFaults } from '../../sim/core-faults.js';
 
 register('./core-fault-hooks.js', import.meta.url);
-const { runDrill, scriptedPlan } = await import('./drill-run.js');
+const { runDrill, scriptedPlan } = await import('../../sim/drill-run.js');
 
 /** Most faults show with the first seeds. Searching keeps the test valid when the engine's timing changes. */
 const seedsMax = 30;

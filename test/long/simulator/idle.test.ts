@@ -1,12 +1,12 @@
 /** The replicas of an idle VM sleep, and the VM is as safe and as available as before. */
 import t from 'tap';
 
-import { bounds } from '../../src/lib/bounds.js';
-import { scriptedPlan } from './drill-run.js';
-import { Drill } from './drill.js';
-import { mishaps } from './mishaps.js';
-import { requestFrame } from './run.js';
-import type { SimNode } from './world.js';
+import { bounds } from '../../../src/lib/bounds.js';
+import { scriptedPlan } from '../../sim/drill-run.js';
+import { Drill } from '../../sim/drill.js';
+import { mishaps } from '../../sim/mishaps.js';
+import { requestFrame } from '../../sim/run.js';
+import type { SimNode } from '../../sim/world.js';
 
 const otherEthertype = [0x88, 0xb6];
 

@@ -6,14 +6,14 @@ import { readFileSync, writeFileSync } from 'node:fs';
 
 import t from 'tap';
 
-import { CrashRecordFile } from '../../src/adapters/disks/crash-record.js';
-import { intentsOf } from '../../src/adapters/disks/write-intents.js';
-import type { DiskPlace } from '../../src/lib/disks.js';
-import { messageOf } from '../../src/lib/errors.js';
-import { Drill } from './drill.js';
-import { type DrillResult, runDrill, scriptedPlan } from './drill-run.js';
-import { exchange } from './exchange.js';
-import { scratchSlot, slotsAPage } from './host-storage.js';
+import { CrashRecordFile } from '../../../src/adapters/disks/crash-record.js';
+import { intentsOf } from '../../../src/adapters/disks/write-intents.js';
+import type { DiskPlace } from '../../../src/lib/disks.js';
+import { messageOf } from '../../../src/lib/errors.js';
+import { Drill } from '../../sim/drill.js';
+import { type DrillResult, runDrill, scriptedPlan } from '../../sim/drill-run.js';
+import { exchange } from '../../sim/exchange.js';
+import { scratchSlot, slotsAPage } from '../../sim/host-storage.js';
 
 const powerCuts = [
   { operation: 'load', deaths: 'any' },

@@ -1,12 +1,12 @@
 /** An active backup that the VM can do without delays no client, and is in sync only when it has caught up. */
 import t, { type Test } from 'tap';
 
-import { NativePlane } from '../../src/adapters/addon/native-plane.js';
-import { bounds } from '../../src/lib/bounds.js';
-import { syncOpOf } from './engine.js';
-import { exchange } from './exchange.js';
-import { Life } from './life.js';
-import type { SimNode } from './world.js';
+import { NativePlane } from '../../../src/adapters/addon/native-plane.js';
+import { bounds } from '../../../src/lib/bounds.js';
+import { syncOpOf } from '../../sim/engine.js';
+import { exchange } from '../../sim/exchange.js';
+import { Life } from '../../sim/life.js';
+import type { SimNode } from '../../sim/world.js';
 
 const calmMs = 15_000;
 /** Too short for a backup to count as late or unreachable. */
