@@ -45,6 +45,8 @@ sh('nft flush chain inet t raw');
 const answered = echoAll();
 const isDropping = (): boolean => !sh('nft list chain inet t in').includes('packets 0 ');
 const stalled = await waitUntil(isDropping, { timeoutMs: 10_000, everyMs: 20 });
+// A retransmission would renew the entries before they are read.
+sh('nft add rule inet t raw drop');
 const cleared = clearConntrack({ addresses: [vm4, vm6], isPrimary: false });
 opening.destroy();
 const socket = loadNative().netfilterSocket();
@@ -55,5 +57,6 @@ const entriesOf = (...addresses: string[]): object[] =>
   }));
 const found = { stalled, cleared, ofVm: entriesOf(vm4, vm6), others: entriesOf(neighbour) };
 closeSync(socket);
+sh('nft flush chain inet t raw');
 await answered;
 process.stdout.write(JSON.stringify(found), () => process.exit(0));
