@@ -58,6 +58,7 @@ void t.test('no replica is restarted under a guest on a QEMU from before 0.4.0',
   t.doesNotThrow(restart(false));
   const primary = { node: 'h2', formats, usage: { uptimeMs: null } } as unknown as ReplicaStatus;
   t.throws(() => refuseStranger(replica, { version, formats }, [replica, primary], new Map()), {
+    code: 'VERSION_MISMATCH',
     detail: /the guest of h2 /,
   });
 });
