@@ -247,6 +247,18 @@ TEST(disks_are_copied_with_memory) {
   CHECK(session.TargetDiskHas(1000) == 8);
 }
 
+// The checkpoint may follow at once, and its round does not have what the guest writes after it.
+TEST(a_round_ends_only_when_the_fabric_has_read_its_pages) {
+  Session session;
+  Session::Write(session.source_ram, 3, 1);
+  session.Open();
+  session.source->Round(1, falcon::RoundPages::kResident, false, &session.bases);
+  REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
+  Session::Write(session.source_ram, 3, 2);
+  session.network.DeliverEverything();
+  CHECK(session.TargetHas(3, 1));
+}
+
 // Changes begin to be noted only after the session was opened: what the guest has touched in
 // between, for the first time, is among the pages of the first round.
 TEST(a_page_touched_after_opening_is_not_missed) {

@@ -362,6 +362,11 @@ class Source final : public TransferSource {
       if (Status s = PostMark(); !s.ok()) return s;
       if (step_ == Step::kTell) figures_.move = now - moving_since_;
     }
+    // A fabric that read guest memory after the checkpoint would send writes that no round undoes.
+    if (step_ == Step::kTell && mover_ != nullptr && copy_ == nullptr) {
+      size_t posted = 0;
+      if (Status s = mover_->Step(0, &posted); !s.ok() || !mover_->Done()) return s;
+    }
     if (step_ == Step::kTell) {
       ++*done;
       step_ = Step::kIdle;
@@ -554,7 +559,6 @@ class Source final : public TransferSource {
     return NumbersOf(f);
   }
 
-  // Takes note of the pages whose source the fabric needs no more.
   Status PostMark() {
     mark_ = MakeRoundMark(options_.session, round_);
     const auto piece = std::as_bytes(std::span(&mark_, 1));
