@@ -219,9 +219,7 @@ function protocolsOf({ options, outdated }: World, node: SimNode): Range {
 
 /** The frames may have been taken by a guest that has ended since. */
 function noteCut(world: World, node: SimNode, agreeOp: number): void {
-  const bootOp = bootOpOf(node) || node.lastBootOp;
-  if (world.options.release !== 'immediate' && bootOp !== 0 && agreeOp < world.progress(node).lastOp)
-    world.forkedBoots.add(bootOp);
+  if (agreeOp < world.progress(node).lastOp) world.noteLostInput(bootOpOf(node) || node.lastBootOp);
 }
 
 function keepRecord(node: SimNode, record: ClusterRecord): void {

@@ -136,6 +136,8 @@ export interface SimNode {
   bootOp: number;
   /** Likewise of its last guest, which may have ended. */
   lastBootOp: number;
+  /** The last op of its log, if it died before that was committed and followed no primary; else 0. */
+  uncommittedOp: number;
   guest: SimGuest | null;
   /** It has outlived its daemon, and no other has started yet. */
   orphan: SimGuest | null;
@@ -252,6 +254,7 @@ export class World {
         storageTime: new StorageTime(storageRandom.pick(fileFsyncsMs)),
         bootOp: 0,
         lastBootOp: 0,
+        uncommittedOp: 0,
         guest: null,
         orphan: null,
         failure: null,
@@ -324,6 +327,7 @@ export class World {
       `the log of ${node.id} is damaged: ${damage}`,
     );
     node.knownDamage = damage;
+    if (recovered.lastOp < node.uncommittedOp) this.noteLostInput(node.lastBootOp);
     node.hard = { ...node.hard, recovering: node.hard.recovering || node.unforced || recovered.damaged };
     node.unforced = !forces(safety);
     node.alive = true;
@@ -375,6 +379,11 @@ export class World {
     this.endProcess(node, false, isClean && node.orphan?.mark != null && !node.orphan.running);
   }
 
+  /** A guest of this boot may have taken frames that no log has any more. */
+  noteLostInput(bootOp: number): void {
+    if (this.options.release !== 'immediate' && bootOp !== 0) this.forkedBoots.add(bootOp);
+  }
+
   endOrphan(node: SimNode): void {
     node.orphan?.end();
     node.orphan = null;
@@ -383,6 +392,8 @@ export class World {
   private endProcess(node: SimNode, losePower: boolean, keepsFlows = false): void {
     assert(node.alive, 'a dead process is not killed');
     this.countSyncs(node);
+    const { role, lastOp, commitOp } = this.progress(node);
+    node.uncommittedOp = role !== 'following' && lastOp > commitOp ? lastOp : 0;
     node.engine?.stop();
     node.scrub?.scrub.stop();
     node.engine = node.scrub = null;
