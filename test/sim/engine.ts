@@ -152,7 +152,7 @@ export function makeEngine(
           (record.protocol ?? 0) <= protocolsOf(world, node).newest,
           `${id} does not speak the cluster's protocol`,
         );
-        keepRecord(node, record);
+        keepRecord(world, node, record);
       },
       keepMembership: async (next) => {
         await world.writeDirectory(node, replacedFile);
@@ -222,14 +222,16 @@ function noteCut(world: World, node: SimNode, agreeOp: number): void {
   if (agreeOp < world.progress(node).lastOp) world.noteLostInput(bootOpOf(node) || node.lastBootOp);
 }
 
-function keepRecord(node: SimNode, record: ClusterRecord): void {
+function keepRecord(world: World, node: SimNode, record: ClusterRecord): void {
   const known = node.record?.hosts ?? [];
   followRecord(node.machine, node.record, record);
   node.record = record;
   for (const { sizeMiB } of record.disks) node.storage!.bytes = sizeMiB * mebibyte;
   for (const host of record.hosts) {
     const isNew = !known.some((one) => one.node === host.node && one.incarnation === host.incarnation);
-    if (isNew && host.node !== node.id) node.engine?.onPeerReplaced(host.node);
+    if (!isNew || host.node === node.id) continue;
+    node.engine?.onPeerReplaced(host.node);
+    world.reconnect(node.id, host.node);
   }
 }
 
