@@ -276,6 +276,7 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
     judge.expectProtection(null);
     return lastingFaults[episode.lasting](drill);
   }
+  if ('step' in episode || 'operation' in episode) await drill.outlastDiskErrors();
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);
     judge.expectIncremental(null);

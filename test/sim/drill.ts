@@ -137,6 +137,14 @@ export class Drill {
     this.checkers.checkLogs();
   }
 
+  /** A disk error counts until its retries have passed. Until then it may cost the primary its role and its guest. */
+  async outlastDiskErrors(): Promise<void> {
+    const isStalled = (node: SimNode): boolean => node.engine?.vm.guest.has('disk-stalled') === true;
+    if (!this.hosts.some(isStalled)) return;
+    await this.until('a disk stays stalled', () => !this.hosts.some(isStalled));
+    await this.recover();
+  }
+
   // ---- hosts
 
   /** Something has failed that the primary cannot know of yet. */

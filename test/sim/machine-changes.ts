@@ -90,18 +90,7 @@ export async function changeMachine(drill: Drill, episode: MachineEpisode): Prom
   // The guest of another member has chosen other sequence numbers, so its connections are translated.
   if (world.options.backups === 'active') await operations.transfer(drill).then(() => drill.recover());
   // A primary that an earlier fault has stalled may still hand over, and the order would then fail.
-  const stalled = drill.hosts.filter((node) => node.engine?.vm.guest.has('disk-stalled'));
-  await drill.until(
-    "the primary's disk stays stalled",
-    () => judge.server?.engine?.vm.guest.has('disk-stalled') === false,
-  );
-  // If it has, that fault costs its guest and a resync.
-  const deposed = stalled.filter((node) => node !== judge.server);
-  if (deposed.length > 0) {
-    const isOver = (): boolean => deposed.every((node) => !node.engine?.vm.guest.has('disk-stalled'));
-    await drill.until("a former primary's disk stays stalled", isOver);
-    await drill.recover();
-  }
+  await drill.outlastDiskErrors();
   const primary = await drill.primary();
   const members = [primary, ...world.seated.filter((node) => node !== primary)];
   const away = episode.away === undefined ? undefined : members[episode.away];
