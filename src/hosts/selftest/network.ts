@@ -1,12 +1,13 @@
 /** The test VM's network on one host: a bridge without an uplink, and a namespace for the client. The host gets no address or route. */
 import { spawn } from 'node:child_process';
 import type { Socket } from 'node:dgram';
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
 
 import { ip } from '../../adapters/host/bridge.js';
 import { clientNamespace } from '../../api/directory/cluster.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { keepTail, says } from '../../lib/processes.js';
+import { repositoryRoot } from '../../lib/root.js';
 import { testBridgeOf, testClient, testVm } from './test-vm.js';
 
 /** As cluster/hosts/net names it, which makes the network of a cluster on one machine. */
@@ -44,7 +45,7 @@ export function removeNetwork(cluster: string): void {
 export async function openClientSocket(cluster: string): Promise<Socket> {
   const netns = clientNamespace(cluster);
   ip('-n', netns, 'neighbour', 'replace', testVm.address, 'lladdr', testVm.mac, 'dev', clientNic);
-  const program = fileURLToPath(new URL('bind-socket.js', import.meta.url));
+  const program = join(repositoryRoot, 'dist/src/hosts/selftest/bind-socket.js');
   const child = spawn('ip', ['netns', 'exec', netns, process.execPath, program], {
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   });
