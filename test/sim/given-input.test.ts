@@ -120,11 +120,17 @@ async function cutFromEveryLog(
 // With `passive` no acknowledgement leaves before its epoch. `auto` begins with passive backups.
 for (const backups of allRounds ? (['active', 'auto'] as const) : (['auto'] as const)) {
   void t.test(`acknowledged input survives a cut from every log, with ${backups} backups`, async (t) => {
-    const { life, cuts } = await cutFromEveryLog(t, Number(process.env['SEED'] ?? 1), backups);
+    const first = Number(process.env['SEED'] ?? 1);
+    let cuts = 0;
+    // With some seeds, no round meets that moment.
+    for (let seed = first; cuts === 0 && seed < first + seedsMax; seed++) {
+      const { life, ...run } = await cutFromEveryLog(t, seed, backups);
+      cuts = run.cuts;
+      t.same(life.seen.waiting, [], 'every client has its answer');
+      t.same(life.seen.troubles, [], 'no connection is broken, and no byte wrong');
+      t.same(contradictions(life.operations()), [], 'reads and writes are linearizable');
+    }
     t.ok(cuts > 0, `output had left while the log was not committed, and then it was cut: ${cuts} times`);
-    t.same(life.seen.waiting, [], 'every client has its answer');
-    t.same(life.seen.troubles, [], 'no connection is broken, and no byte wrong');
-    t.same(contradictions(life.operations()), [], 'reads and writes are linearizable');
   });
 }
 
