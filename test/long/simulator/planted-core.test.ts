@@ -6,7 +6,7 @@ import t from 'tap';
 import { messageOf } from '../../../src/lib/errors.js';
 import { type CoreFault, coreFaults } from '../../sim/core-faults.js';
 
-register('./core-fault-hooks.js', import.meta.url);
+register('../../sim/core-fault-hooks.js', import.meta.url);
 const { runDrill, scriptedPlan } = await import('../../sim/drill-run.js');
 
 /** Most faults show with the first seeds. Searching keeps the test valid when the engine's timing changes. */
