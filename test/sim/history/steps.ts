@@ -64,8 +64,9 @@ export class SiteSteps {
     const { site } = this;
     const isFree = !site.repositories.some(({ isAway }) => isAway) && !site.points.some(named(label));
     if (!(await this.command(isFree && site.canStoreIn(site.schedule), 'snapshot', label))) return;
-    // Those that reverts have left are a day old by now.
-    if (site.schedule === null) site.snapshots = site.snapshots.filter((one) => one.label !== null);
+    // Those that reverts have left are a day old by now. The newest point stays.
+    if (site.schedule === null)
+      site.snapshots = site.snapshots.filter((one, _, all) => one.label !== null || one === all.at(-1));
     this.store(site.schedule, label);
   }
 
