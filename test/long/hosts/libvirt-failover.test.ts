@@ -63,7 +63,10 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
 
   const { handover } = nodePaths(host.cluster, 'h3');
   const links = [{ from: handover, to: `${shop.scratch}/link` }];
-  writeFileSync(handover, JSON.stringify({ step: 'released', xml: before, links }));
+  writeFileSync(
+    handover,
+    JSON.stringify({ step: 'released', uuid: 'planted', xml: before, autostart: false, links }),
+  );
   t.match(await shop.unprotect(), { status: 8, err: /may come from another host/ }, 'a planted record');
   rmSync(handover);
 
