@@ -37,7 +37,7 @@ async function healthWith(cluster: LiveCluster, code: number, state: string): Pr
   return out;
 }
 
-await t.test('a failover, as health and events show it', async (t) => {
+void t.test('a failover, as health and events show it', async (t) => {
   const cluster = await LiveCluster.init(t, ...local);
   const { directory } = cluster;
   t.match(await cluster.up(), { status: 0 });
