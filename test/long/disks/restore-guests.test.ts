@@ -46,22 +46,25 @@ void t.test('a backup of the release 47f5b79 is imported', options, async (t) =>
   const folder = temporaryDirectory(t);
   const [image, file] = [writeBootCounter(join(folder, 'disk.raw')), join(folder, 'backup.qcow2')];
   const guest = ['--memory', '64M', '--accelerator', 'tcg'];
-  const boots = async (cluster: LiveCluster, count: number) =>
-    bootsOn(join(cluster.directory, (await cluster.primary()).node, 'disks/disk0.raw'), count);
+  const boots = (cluster: LiveCluster, node: string, count: number) =>
+    bootsOn(join(cluster.directory, node, 'disks/disk0.raw'), count);
 
   const old = await LiveCluster.initBy((_init, ...args) => released('import', ...args), t, image, ...guest);
   t.match(await released('up', old.directory), { status: 0 });
-  t.equal(await boots(old, 1), 1);
+  // Only its own program reads the status of that release.
+  const { out } = await released('status', old.directory, '--json');
+  const replicas = JSON.parse(out) as { node: string; role: string }[];
+  t.equal(await boots(old, replicas.find(({ role }) => role === 'primary')!.node, 1), 1);
   // That release may save a backup replica that lags.
-  const { node } = await old.primary();
-  for (const backup of (await old.replicas()).filter((one) => one.node !== node))
+  for (const backup of replicas.filter(({ role }) => role !== 'primary'))
     t.match(await released('sync', old.directory, '--node', backup.node), { status: 0 });
   t.match(await released('backup', old.directory, '--to', file), { status: 0 });
   t.match(await released('down', old.directory), { status: 0 });
 
   const imported = await LiveCluster.initBy((_init, ...args) => falcon('import', ...args), t, file, ...guest);
   t.match(await imported.up(), { status: 0 });
-  t.equal(await boots(imported, 2), 2, 'it continues from what the old VM wrote');
+  const { node } = await imported.primary();
+  t.equal(await boots(imported, node, 2), 2, 'it continues from what the old VM wrote');
 });
 
 void t.test(
