@@ -105,9 +105,9 @@ class Mirror {
     await guest.resume();
   }
 
-  async checkpoint(waitUs: number): Promise<void> {
+  async checkpoint(waitUs: number, keepWritable: boolean = false): Promise<void> {
     const { stream } = this.primary;
-    const { status, pages, devicePages } = await stream.take({ waitUs });
+    const { status, pages, devicePages } = await stream.take({ waitUs, keepWritable });
     if (status !== 'taken') throw new Error(`checkpoint: ${status}`);
     this.samples.push({ pauseUs: stream.get('pauseNs') / 1000, pages: pages.size, devicePages });
     this.apply(pages);
@@ -166,7 +166,7 @@ async function runEpochs({ guest, stream }: Replica, mirror: Mirror, count: numb
   for (let epoch = 0; epoch < count; epoch++) {
     if (epoch % 10 === 5) await guest.collect();
     await stream.peer.take('egress', 4);
-    await step(`checkpoint ${epoch}`, () => mirror.checkpoint(epoch % 2 === 0 ? 0 : 2000));
+    await step(`checkpoint ${epoch}`, () => mirror.checkpoint(epoch % 2 === 0 ? 0 : 2000, epoch % 7 < 4));
   }
   await step('load', () => churns(guest));
   await until(

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { auditResult } from '../qemu/audit.js';
 import type { Test } from '../qemu/host.js';
 import { pause, until } from '../qemu/lines.js';
+import { PAGE_BYTES } from '../qemu/tiny.js';
 import { ipi, type Routine, type SmpGuest, SmpPrimary } from './smp-guest.js';
 import { postsIpis } from './posted-ipis.js';
 
@@ -24,6 +25,7 @@ const TIMER_MS = 1000;
 /** `sweep` writes 64. */
 const FEW_PAGES = 80;
 const RING_ENTRIES = 4096;
+const UNUSED_PAGE = 0x90;
 
 async function expectCleanAudit({ qmp }: SmpPrimary): Promise<void> {
   const { audited, examples } = await auditResult(qmp);
@@ -119,7 +121,7 @@ const slots: Case = async (t, { peer, checkpoints }) => {
     await primary.order(0, routine);
     for (let i = 0; i < checkpoints / 4; i++) {
       await primary.advances('rounds');
-      const { size } = (await primary.checkpoint()).pages;
+      const { size } = (await primary.checkpoint({ keepWritable: i % 4 !== 3 })).pages;
       assert.ok(size < FEW_PAGES, `${routine}: ${size} pages`);
     }
   }
@@ -131,10 +133,26 @@ async function expectLoggedSweeps(primary: SmpPrimary): Promise<void> {
   await primary.order(1, 'sweep');
   for (let i = 0; i < 6; i++) {
     await primary.advances('sweeps');
-    await primary.checkpoint();
+    await primary.checkpoint({ keepWritable: i % 3 === 0 });
   }
   await expectCleanAudit(primary);
 }
+
+/** The planted error is a write that KVM does not log, to a page that is not writable. */
+const writablePages: Case = async (t, { peer, checkpoints }) => {
+  const primary = await SmpPrimary.start(t, peer);
+  await primary.order(1, 'sweep');
+  for (let i = 0; i < checkpoints / 4; i++) {
+    await primary.advances('sweeps');
+    await primary.checkpoint({ keepWritable: i % 8 !== 7 });
+  }
+  await expectCleanAudit(primary);
+  await primary.checkpoint({ keepWritable: true });
+  primary.write(UNUSED_PAGE * PAGE_BYTES, Buffer.of(1));
+  await primary.checkpoint({ keepWritable: true });
+  assert.deepEqual((await auditResult(primary.qmp)).examples, [`RAM page 0x${UNUSED_PAGE.toString(16)}`]);
+  await (await primary.failOver(t)).advances('sweeps');
+};
 
 const interruptedReset: Case = async (t, { peer, interruptedReset: preload }) => {
   const primary = await SmpPrimary.start(t, peer, { preload });
@@ -164,6 +182,7 @@ export const shortcutCases: Readonly<Record<string, Case>> = {
   'no startup IPI is lost': storm(0, 'restarts'),
   'a vCPU fails over in SMM, with an INIT pending': insideSmm,
   'replacing a memory slot neither loses nor adds dirty pages': slots,
+  'pages that stay writable lose no write, and the audit finds a planted one': writablePages,
   'an interrupted reset of the dirty rings loses no write': interruptedReset,
   'a dirty ring that overflows forces a resync, and works again': overflow,
 };

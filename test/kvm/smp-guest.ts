@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { startAudit } from '../qemu/audit.js';
 import type { Test } from '../qemu/host.js';
 import { until } from '../qemu/lines.js';
-import { type Checkpoint, Stream } from '../qemu/stream.js';
+import { type Checkpoint, type Request, Stream } from '../qemu/stream.js';
 import { PAGE_BYTES, Tiny, type TinyOptions } from '../qemu/tiny.js';
 
 // As in smp-guest.S.
@@ -95,8 +95,8 @@ export class SmpPrimary extends SmpGuest {
     return guest;
   }
 
-  async checkpoint(): Promise<Checkpoint> {
-    const checkpoint = await this.stream.take();
+  async checkpoint(request: Request = {}): Promise<Checkpoint> {
+    const checkpoint = await this.stream.take(request);
     if (checkpoint.status !== 'taken') throw new Error(`checkpoint: ${checkpoint.status}`);
     for (const [page, bytes] of checkpoint.pages) this.mirror.set(page, bytes);
     return checkpoint;

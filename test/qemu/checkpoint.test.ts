@@ -142,6 +142,27 @@ for (const accelerator of ['tcg,thread=multi', 'tcg,thread=single', 'kvm'] as co
     await tiny.collect();
     await stream.number(2);
     t.same(others(await stream.take()), [], 'but not to a new stream');
+
+    await writeOnce(tiny, 23);
+    await writeDisk(tiny, 5);
+    t.same(others(await stream.take({ keepWritable: true })), [23, DISK_PAGE + 5]);
+    t.same(others(await stream.take({ keepWritable: true })), [23], 'a writable page stays dirty');
+    await writeOnce(tiny, 23);
+    t.same(
+      (await stream.take()).pages.get(23),
+      tiny.read(23 * PAGE_BYTES, PAGE_BYTES),
+      'with its last write',
+    );
+    t.same(others(await stream.take()), [], 'until it is protected');
+    await writeOnce(tiny, 23);
+    t.same(others(await stream.take({ keepWritable: true })), [23], 'its next write is logged');
+    await tiny.rounds(16);
+    t.same(await tiny.collect(), [16, 23], 'a resync learns of writable pages');
+    await writeOnce(tiny, 23);
+    t.same(await tiny.collect(), [16, 23], 'and protects them');
+    await writeDisk(tiny, 8, CAPACITY / 8);
+    await stream.take({ keepWritable: true });
+    t.same(others(await stream.take()), [], 'so does a checkpoint under pressure');
   });
 
   void t.test(`${accelerator}: pressure and stall`, options, async (t) => {

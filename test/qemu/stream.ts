@@ -30,6 +30,7 @@ const fields = {
   largeFrames: [96, 8],
   pageLimit: [104, 8],
   holdDisks: [112, 8],
+  keepWritable: [120, 8],
   completed: [128, 8],
   version: [136, 4],
   status: [140, 4],
@@ -54,9 +55,10 @@ export interface Checkpoint {
   readonly ranges: readonly (readonly [first: number, count: number])[];
 }
 
-interface Request {
+export interface Request {
   readonly waitUs?: number;
   readonly allDevices?: boolean;
+  readonly keepWritable?: boolean;
 }
 
 export class Stream {
@@ -116,9 +118,10 @@ export class Stream {
     await this.peer.ring();
   }
 
-  async request({ waitUs = 0, allDevices = false }: Request = {}): Promise<void> {
+  async request({ waitUs = 0, allDevices = false, keepWritable = false }: Request = {}): Promise<void> {
     this.set('waitUs', waitUs);
     this.set('allDevices', Number(allDevices));
+    this.set('keepWritable', Number(keepWritable));
     await this.peer.increment(offsetOf('requested'));
   }
 

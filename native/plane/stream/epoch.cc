@@ -149,10 +149,14 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
   });
   size_t total = 0;
   offsets_.clear();
-  for (const uint64_t mask : masks_) {
+  unchanged_ram_ = 0;
+  for (size_t i = 0; i < pages.size(); ++i) {
     offsets_.push_back(total);
-    if (mask != 0)
-      total += sizeof(PageHeader) + static_cast<size_t>(std::popcount(mask)) * kBlockSize;
+    if (masks_[i] != 0) {
+      total += sizeof(PageHeader) + static_cast<size_t>(std::popcount(masks_[i])) * kBlockSize;
+    } else if (pages[i] < shape.ram_pages) {
+      ++unchanged_ram_;
+    }
   }
   WorkerPool::ForEach(pages.size(), total, [&](size_t i) {
     Write(pages[i], masks_[i], contents + i * kPageBytes, out.data() + offsets_[i]);

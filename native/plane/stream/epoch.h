@@ -78,6 +78,8 @@ class PageEncoder {
   // none for a range, or for a page that has not changed.
   size_t Encode(std::span<const uint64_t> pages, const std::byte* contents, const GuestShape& shape,
                 std::span<std::byte> out);
+  // Of the last call of Encode: the pages of the RAM that had not changed.
+  [[nodiscard]] size_t unchanged_ram() const { return unchanged_ram_; }
   // Encodes these blocks of a page, and returns the bytes written: none without blocks.
   static size_t Write(uint64_t page, uint64_t mask, const std::byte* content, std::byte* out);
   static void AppendRange(PageRun range, std::vector<std::byte>* out);
@@ -96,6 +98,7 @@ class PageEncoder {
 
   std::vector<uint64_t> masks_;  // of the pages that are being encoded
   std::vector<size_t> offsets_;
+  size_t unchanged_ram_ = 0;
   size_t ways_, sets_;
   std::vector<Way> cached_;      // set by set, the most recently used first
   std::vector<uint8_t> misses_;  // of each set

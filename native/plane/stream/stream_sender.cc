@@ -235,10 +235,13 @@ EpochLoad StreamSender::NotePages(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
   for (const uint64_t page : taken_.pages) history.Prefetch(page);
+  writes_ = {};
   for (const uint64_t page : taken_.pages) {
-    if (history.InLastEpoch(page)) ++load.rewritten;
+    if (page < history.shape().ram_pages)
+      ++(history.InLastEpoch(page) ? writes_.rewritten : writes_.fresh);
     history.Written(page, history.last() + 1);
   }
+  load.rewritten = writes_.rewritten;
   zeroed_ = RangesOf(taken_, history.shape());
   for (const PageRun range : zeroed_) history.Written(range, history.last() + 1);
   history.ReportExtents();
@@ -311,6 +314,7 @@ void StreamSender::ReadPages(Nanoseconds now) {
   if (encoding_ != nullptr) {
     EpochRecords& records = *encoding_->records;
     records.Append(encoder_->Encode(pages, contents, parts_.history->shape(), records.room()));
+    writes_.unchanged += encoder_->unchanged_ram();
   }
   for (const Reader& one : readers_) {
     if (one.state == Reader::State::kReading) one.reader->Read(pages, contents);
@@ -325,6 +329,7 @@ void StreamSender::ReadPages(Nanoseconds now) {
 
 void StreamSender::FinishEpoch(Nanoseconds now) {
   const std::shared_ptr<Epoch> epoch = std::exchange(encoding_, nullptr);
+  protection_.Encoded(writes_);
   epoch->records->Finish(header_);
   totals_.bytes += epoch->records->bytes();
   for (StreamFeed& feed : feeds_) {
@@ -468,7 +473,9 @@ void StreamSender::Request(Nanoseconds wait, Nanoseconds now) {
   if (requested_at_ == 0) requested_at_ = now;
   requested_input_ = input_;
   requested_all_ = newcomer_ || !devices_.known();
-  channel().Request(wait, requested_all_);
+  // A reader counts the pages that stay writable as changes, so only a stream gains from them.
+  const bool keep_writable = protection_.keeps_writable() && readers_.empty() && Fed(false) != 0;
+  channel().Request(wait, requested_all_, keep_writable);
 }
 
 Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {

@@ -10,6 +10,7 @@
 #include "plane/stream/device_image.h"
 #include "plane/stream/output_wait.h"
 #include "plane/stream/stream_feed.h"
+#include "plane/stream/write_protection.h"
 #include "vm/rings/checkpoint_channel.h"
 
 namespace falcon {
@@ -146,6 +147,8 @@ class StreamSender {
   Nanoseconds anchored_at_ = 0;
   Nanoseconds flushed_at_ = 0;  // the last epoch with a flush, or when the guest began to serve
   OutputWait wait_;
+  WriteProtection protection_;
+  EpochWrites writes_;  // of `taken_`
   StreamTotals totals_;
 };
 

@@ -55,6 +55,7 @@ static struct {
     bool writes_back;           /* a disk takes no more until it has flushed */
     int64_t look_at;            /* for pressure; 0 while the guest is idle */
     uint64_t last_pages;        /* of the last epoch */
+    bool keeps_writable;        /* its pages of the RAM are still dirty */
     uint64_t requested;
     bool waiting;               /* that request is not answered yet */
     bool due;                   /* and waits only for the disks */
@@ -92,11 +93,6 @@ static void end_pressure(void)
     falcon_vcpus_release(FALCON_HOLD_PRESSURE);
 }
 
-static uint64_t gather(void)
-{
-    return falcon_epoch_gather();
-}
-
 static uint64_t stall_pages(void)
 {
     uint64_t limit = qatomic_read(&stream.shared->page_limit);
@@ -104,10 +100,14 @@ static uint64_t stall_pages(void)
     return MIN_NON_ZERO(limit, stream.conn->staging.budget / STALL_DIVISOR);
 }
 
+static uint64_t pressure_pages(void)
+{
+    return MIN(stall_pages(), stream.conn->staging.budget / PRESSURE_DIVISOR);
+}
+
 static void look_for_pressure(void)
 {
-    uint64_t budget = stream.conn->staging.budget;
-    uint64_t pages = gather();
+    uint64_t pages = falcon_epoch_gather(stream.keeps_writable);
 
     if (pages >= stall_pages()) {
         stream.stalled = true;
@@ -115,8 +115,7 @@ static void look_for_pressure(void)
         /* A request that waits is due now. */
         qemu_notify_event();
     }
-    if ((stream.stalled || pages >= budget / PRESSURE_DIVISOR) &&
-        !stream.pressure) {
+    if (pages >= pressure_pages() && !stream.pressure) {
         stream.pressure = true;
         qatomic_store_release(&stream.shared->pressure, 1);
         falcon_ring_for_checkpoint();
@@ -158,6 +157,7 @@ static void follow_stream(void)
     if (number != stream.number) {
         stream.number = number;
         stream.broken = false;
+        stream.keeps_writable = false;
         falcon_epoch_forget();
         end_pressure();
     }
@@ -217,11 +217,24 @@ static int64_t save_devices(Error **errp)
     return pages;
 }
 
+/* Pages that stay dirty must not begin the next epoch under pressure. */
+static uint64_t gather(bool *keep_writable)
+{
+    uint64_t pages = falcon_epoch_gather(*keep_writable);
+
+    if (*keep_writable && pages >= pressure_pages()) {
+        *keep_writable = false;
+        return falcon_epoch_gather(false);
+    }
+    return pages;
+}
+
 /* Returns the status; FALCON_CHECKPOINT_FAILED comes with @errp set. */
 static uint32_t stage(Error **errp)
 {
     const FalconStaging *staging = &stream.conn->staging;
-    uint64_t pages = gather();
+    bool keep_writable = qatomic_read(&stream.shared->keep_writable);
+    uint64_t pages = gather(&keep_writable);
     int64_t device_pages = save_devices(errp);
 
     if (device_pages < 0) {
@@ -250,7 +263,8 @@ static uint32_t stage(Error **errp)
     stream.shared->pages = pages + device_pages;
     stream.shared->unflushed = !falcon_disks_take_flushed();
     falcon_publish_ring_positions();
-    falcon_epoch_end();
+    falcon_epoch_end(keep_writable);
+    stream.keeps_writable = keep_writable;
     stream.last_pages = pages;
     end_pressure();
     return FALCON_CHECKPOINT_TAKEN;

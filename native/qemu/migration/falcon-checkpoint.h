@@ -63,15 +63,19 @@ void falcon_epoch_add(const GArray *runs);
 
 /*
  * Add what the dirty log has, without consuming it.  Returns how many pages of
- * the staging area that takes.  A hole of a disk takes one.
+ * the staging area that takes.  A hole of a disk takes one.  With
+ * @keep_writable, KVM need not protect the pages that it has logged.
  */
-uint64_t falcon_epoch_gather(void);
+uint64_t falcon_epoch_gather(bool keep_writable);
 
 /* Copy the gathered pages.  Returns false if a disk cannot be read. */
 bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);
 
-/* The staged pages are clean. */
-void falcon_epoch_end(void);
+/*
+ * The staged pages are clean.  With @keep_writable, those of the RAM stay dirty
+ * instead.  It must be as for the last falcon_epoch_gather().
+ */
+void falcon_epoch_end(bool keep_writable);
 
 /* falcon-parallel.c */
 
@@ -194,6 +198,14 @@ bool falcon_kvm_disturbed(void);
 
 /* After a save, before the release: let idle vCPUs rest.  Waits @limit_ns. */
 void falcon_kvm_let_rest(int64_t limit_ns);
+
+/* falcon-kvm-rings.c */
+
+/*
+ * Copy the rings into the dirty log, and leave their pages writable.  Returns
+ * false if they must be collected instead.
+ */
+bool falcon_rings_peek(void);
 
 /* falcon-kvm-idle.c */
 

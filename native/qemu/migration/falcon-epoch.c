@@ -8,6 +8,9 @@
  * They are gathered from the dirty log into a hierarchical bitmap, and leave
  * the log only when a checkpoint has been taken.  The RAM's log is not read
  * whole: a summary of one bit for 32 MiB says where it has changed.
+ *
+ * A page that stays writable stays in the log, and so is in every checkpoint
+ * up to the one that protects it again.
  */
 
 #include "qemu/osdep.h"
@@ -151,13 +154,13 @@ static uint64_t count_outside_holes(void)
     return count;
 }
 
-uint64_t falcon_epoch_gather(void)
+uint64_t falcon_epoch_gather(bool keep_writable)
 {
     prepare();
-    if (kvm_enabled() && kvm_dirty_ring_enabled()) {
-        kvm_dirty_ring_collect();
-    } else {
+    if (!kvm_enabled() || !kvm_dirty_ring_enabled()) {
         falcon_dirty_log_sync();
+    } else if (!keep_writable || !falcon_rings_peek()) {
+        kvm_dirty_ring_collect();
     }
     gather_ram();
     falcon_disks_gather(epoch.pages, epoch.ram_pages);
@@ -243,13 +246,29 @@ bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages)
     return falcon_in_parallel(count_pieces(), stage_piece, pages);
 }
 
-void falcon_epoch_end(void)
+static void protect_ram(void)
 {
     CPUState *cpu;
+
+    if (kvm_enabled()) {
+        /* Only for a kernel without dirty rings; collecting those protects. */
+        memory_region_clear_dirty_bitmap(epoch.ram->mr, 0,
+                                         epoch.ram->used_length);
+    } else if (tcg_enabled()) {
+        /* No vCPU is in the middle of a write, so its TLB needs no flush. */
+        CPU_FOREACH(cpu) {
+            tlb_reset_dirty(cpu, (uintptr_t)epoch.ram->host,
+                            epoch.ram->used_length);
+        }
+    }
+}
+
+void falcon_epoch_end(bool keep_writable)
+{
     size_t i;
 
     RCU_READ_LOCK_GUARD();
-    for (i = 0; i < epoch.staged_count; i++) {
+    for (i = keep_writable ? epoch.staged_ram : 0; i < epoch.staged_count; i++) {
         uint64_t page = epoch.staged[i];
 
         if (i < epoch.staged_ram) {
@@ -264,15 +283,7 @@ void falcon_epoch_end(void)
         hbitmap_reset(epoch.pages, hole_at(i)->first, hole_at(i)->count);
     }
     falcon_disks_clean();
-    if (kvm_enabled()) {
-        /* Only for a kernel without dirty rings; collecting those protects. */
-        memory_region_clear_dirty_bitmap(epoch.ram->mr, 0,
-                                         epoch.ram->used_length);
-    } else if (tcg_enabled()) {
-        /* No vCPU is in the middle of a write, so its TLB needs no flush. */
-        CPU_FOREACH(cpu) {
-            tlb_reset_dirty(cpu, (uintptr_t)epoch.ram->host,
-                            epoch.ram->used_length);
-        }
+    if (!keep_writable) {
+        protect_ram();
     }
 }

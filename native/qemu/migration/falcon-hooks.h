@@ -104,6 +104,9 @@ bool falcon_get_array(QEMUFile *f, const struct VMStateField *field,
  */
 void kvm_dirty_ring_collect(void);
 
+/* Copy the next @entries of a ring, which are filled, into the dirty log. */
+void kvm_dirty_ring_peek(CPUState *cpu, uint32_t entries);
+
 /* Whether a device waits for a request to complete (block/block-backend.c). */
 bool blk_devices_busy(void);
 

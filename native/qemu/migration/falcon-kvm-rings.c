@@ -1,5 +1,5 @@
 /*
- * Noticing when KVM's dirty rings fail
+ * Reading KVM's dirty rings, and noticing when they fail
  *
  * Copyright (c) 2026 The Falcon authors
  *
@@ -22,9 +22,12 @@
 #include "qemu/error-report.h"
 #include "system/kvm.h"
 #include "falcon-checkpoint.h"
+#include "falcon-hooks.h"
 #include "falcon-kvm-hooks.h"
 
 #define RESET_ATTEMPTS 1000
+/* A ring that stays uncollected is at most so full, and so far from overflow. */
+#define PEEK_DIVISOR 4
 
 /* KVM's position in the ring is ahead of QEMU's by the entries that were lost. */
 static bool has_gap[FALCON_VCPUS_MAX];
@@ -86,6 +89,28 @@ bool falcon_rings_check(void)
         }
     }
     return complete;
+}
+
+bool falcon_rings_peek(void)
+{
+    uint32_t most = kvm_dirty_ring_size() / PEEK_DIVISOR;
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        uint32_t entries = 0;
+
+        if (!cpu->created) {
+            continue;
+        }
+        while (entries < most && is_filled(cpu, entries)) {
+            entries++;
+        }
+        if (entries == most || has_gap[cpu->cpu_index]) {
+            return false;
+        }
+        kvm_dirty_ring_peek(cpu, entries);
+    }
+    return true;
 }
 
 static long count_sleeps(void)

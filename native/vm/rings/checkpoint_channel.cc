@@ -64,12 +64,13 @@ void CheckpointChannel::EndWait() {
     RingDoorbell(rings_->to_guest_fd());
 }
 
-void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {
+void CheckpointChannel::Request(Nanoseconds wait, bool all_devices, bool keep_writable) {
   FALCON_CHECK(!outstanding_);
   FalconCheckpoint& shared = *rings_->checkpoint();
   shared.wait_us = static_cast<uint32_t>(wait / kMicrosecond);
   shared.all_devices = all_devices ? 1 : 0;
   shared.zero_ranges = 1;
+  shared.keep_writable = keep_writable ? 1 : 0;
   Store(shared.requested, ++requested_);
   outstanding_ = true;
   RingDoorbell(rings_->to_guest_fd());

@@ -37,7 +37,7 @@ class CheckpointChannel {
   void LimitPages(size_t pages);
   void HoldDisks(bool hold);
 
-  void Request(Nanoseconds wait, bool all_devices);
+  void Request(Nanoseconds wait, bool all_devices, bool keep_writable);
   // The outstanding request is due at once.
   void EndWait();
   [[nodiscard]] bool outstanding() const { return outstanding_; }

@@ -15,8 +15,9 @@
  * a time, and every request is answered. falcond may shorten its `wait_us`, and then rings.
  *
  * Pages are numbered as in the dirty log: the main RAM, then the disks in their order. A page that
- * a checkpoint reports is not reported to falcon-dirty-collect. While `stream` is not 0, a page
- * that falcon-dirty-collect reports is reported to the next checkpoint as well.
+ * a checkpoint reports is not reported to falcon-dirty-collect, except with `keep_writable`. While
+ * `stream` is not 0, a page that falcon-dirty-collect reports is reported to the next checkpoint
+ * as well.
  */
 #ifndef FALCON_CHECKPOINT_LAYOUT_H
 #define FALCON_CHECKPOINT_LAYOUT_H
@@ -71,7 +72,11 @@ typedef struct FalconCheckpoint {
   uint64_t large_frames; /* 1: frames in this NIC's egress ring may end in a FalconLargeFrame */
   uint64_t page_limit;   /* unless 0, so many dirty pages are pressure and stall the vCPUs */
   uint64_t hold_disks;   /* 1: disks start no request while a stream runs. falcond rings. */
-  uint64_t pad1;
+  /*
+   * 1, with a request: QEMU may leave the checkpoint's pages of the RAM writable. They then stay in
+   * the dirty log, whether or not the guest writes them again.
+   */
+  uint64_t keep_writable;
 
   /* written by QEMU */
   uint64_t completed;

@@ -61,6 +61,10 @@ bool SimCheckpoints::Fits(size_t pages) const {
   return pages + kDevicePagesMax <= shared_->capacity;
 }
 
+bool SimCheckpoints::KeepsWritable(size_t pages) const {
+  return shared_->keep_writable != 0 && pages < shared_->budget / 8;
+}
+
 void SimCheckpoints::Answer(uint32_t status) {
   shared_->status = status;
   shared_->completed = shared_->requested;

@@ -38,6 +38,7 @@ class SimCheckpoints {
   // A request is to be answered now.
   bool IsDue(Nanoseconds now);
   [[nodiscard]] bool Fits(size_t pages) const;
+  [[nodiscard]] bool KeepsWritable(size_t pages) const;
   void Answer(uint32_t status);
   // Stages the pages and a new device state, and answers.
   void Take(const Pages& pages, bool flushed, bool device_removed, const PageReader& read);

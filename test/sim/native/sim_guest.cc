@@ -145,6 +145,11 @@ void SimGuest::AnswerRequest(SimCheckpoints& checkpoints) {
   }
   WritePage(kStatePage, 2, history_->taken.size() + 1);
   ClearDirty();
+  if (checkpoints.KeepsWritable(pages.size())) {
+    for (const size_t page : pages) {
+      if (page < memory_.pages()) dirty_.Set(page);
+    }
+  }
   service_.Checkpoint();
   checkpoints.Take(pages, service_.disk().TakeFlushed(), faults_.device_removed,
                    [this](size_t page, std::byte* into) {
