@@ -18,10 +18,10 @@ constexpr Nanoseconds kNever = kSecond;
 int Run(OutputWait& wait, int epochs, Nanoseconds idle_after, bool overlaps = false) {
   int waits = 0;
   for (int epoch = 0; epoch < epochs; ++epoch) {
-    const Nanoseconds allowed = wait.next();
+    const Nanoseconds allowed = wait.After(0);
     waits += allowed > 0 ? 1 : 0;
     if (overlaps) wait.Overlapped();
-    wait.Waited(std::min(allowed, idle_after));
+    wait.Waited(0, std::min(allowed, idle_after));
     wait.Paused(kPause);
   }
   return waits;
@@ -51,15 +51,24 @@ TEST(a_guest_that_becomes_busy_keeps_its_share_of_time) {
   Run(wait, 10, kSoon);
   Run(wait, 32, kNever);
   CHECK(Run(wait, 100, kNever) == 100);
-  CHECK(wait.next() > 7 * kPause);
-  CHECK(wait.next() <= 8 * kPause);
+  CHECK(wait.After(0) > 7 * kPause);
+  CHECK(wait.After(0) <= 8 * kPause);
+}
+
+TEST(output_after_a_quiet_moment_does_not_wait_for_a_busy_guest) {
+  OutputWait wait;
+  Run(wait, 100, kNever);
+  CHECK(wait.After(10 * kMillisecond) == 0);
+  CHECK(wait.After(3 * kPause) > 7 * kPause);
+  for (int epoch = 0; epoch < 10; ++epoch) wait.Waited(10 * kMillisecond, 0);
+  CHECK(wait.After(0) > 7 * kPause);
 }
 
 TEST(the_wait_is_bounded) {
   OutputWait wait;
-  CHECK(wait.next() == kMillisecond);
+  CHECK(wait.After(0) == kMillisecond);
   wait.Paused(kSecond);
-  CHECK(wait.next() == 20 * kMillisecond);
+  CHECK(wait.After(0) == 20 * kMillisecond);
 }
 
 // In hundreds, after many such epochs that queue behind each other.

@@ -283,8 +283,8 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at,
   if (is_shared) encoding_ = MakeEpoch(taken_.pages.size());
   // A backup takes the epoch only with the log up to its op.
   parts_.replication->SendDeferred(Fed(true));
+  if (output_since_ != 0) wait_.Waited(output_since_ - taken_at_, load.began - output_since_);
   taken_at_ = now;
-  if (output_since_ != 0) wait_.Waited(now - taken_.pause - output_since_);
   output_since_ = 0;
   wait_.Paused(load.RepeatedPartOf(taken_.pause));
   ++totals_.epochs;
@@ -448,6 +448,12 @@ void StreamSender::NoteOutput(Nanoseconds now) {
   if (output_since_ != 0) limits_until_ = now + kClientsStay;
 }
 
+// A checkpoint without output waits in full, since the guest may be about to respond.
+Nanoseconds StreamSender::RemainingWait(Nanoseconds now) const {
+  if (output_since_ == 0) return wait_.After(0);
+  return std::max<Nanoseconds>(output_since_ + wait_.After(output_since_ - taken_at_) - now, 0);
+}
+
 void StreamSender::RequestIfDue(Nanoseconds now) {
   const GuestPort& port = *parts_.port;
   if (!streaming() && readers_.empty()) return;
@@ -457,15 +463,15 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
     holds_disks_until_ = HoldDisksUntil(now);
     channel().HoldDisks(holds_disks_until_ != 0);
   }
-  if (channel().outstanding() && (!readers_.empty() || port.commit()->filling()))
-    channel().EndWait();
+  const Nanoseconds wait = RemainingWait(now);
+  const bool is_due = !readers_.empty() || port.commit()->filling() || wait == 0;
+  if (channel().outstanding() && is_due) channel().EndWait();
   if (!idle() || now < retry_at_ || parts_.events->full() || HasReader(Reader::State::kBusy))
     return;
   if (port.held_op() != 0 && std::ranges::none_of(readers_, &Reader::at_sync)) return;
   if (!readers_.empty()) return Request(0, now);
   if (!HasRoom() || (output_since_ == 0 && !BoundReached(now))) return;
-  const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
-  Request(channel().under_pressure() ? 0 : std::max<Nanoseconds>(wait_.next() - waited, 0), now);
+  Request(channel().under_pressure() ? 0 : wait, now);
 }
 
 void StreamSender::Request(Nanoseconds wait, Nanoseconds now) {

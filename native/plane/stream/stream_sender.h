@@ -98,6 +98,7 @@ class StreamSender {
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
   [[nodiscard]] bool HoldsOutput() const;
   void NoteOutput(Nanoseconds now);
+  [[nodiscard]] Nanoseconds RemainingWait(Nanoseconds now) const;
   [[nodiscard]] size_t staging_bytes() const { return channel().size().budget * kPageBytes; }
   [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
 
