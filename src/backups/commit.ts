@@ -100,6 +100,7 @@ export function whyLagging(
   const isNew = kind === 'active' && member.incoming === null && now - at <= graceMs;
   if (isSlow(lagOf(peer, facts)) && !isNew) return 'it is slow';
   const report = facts.peers.find(({ node }) => node === peer);
+  if (report?.silent === true && progress.heldSince !== null) return 'it is silent';
   // A reconnect does not affect the member's guest, so a short disconnection is tolerated.
   if (report?.reachable !== true) {
     const patienceMs = progress.heldSince === null ? bounds.releaseAloneMs : bounds.comparedAwayMs;
@@ -125,6 +126,10 @@ export function neededOf(facts: BackupsFacts): number {
 
 /** Whether output has been held for so long that the primary should stop waiting for missing backups. */
 export function hasWaitedLong(facts: BackupsFacts): boolean {
+  const { peers, progress } = facts;
+  const isGone = ({ silent, reachable, running }: PeerFacts): boolean =>
+    silent === true || (reachable && !running);
+  if (peers.some(({ silent }) => silent) && peers.every(isGone)) return progress.heldSince !== null;
   // If no backup has a guest, there is no short resync to wait for, so the shorter limit applies.
   return heldMs(facts) > (candidatesOf(facts).length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs);
 }

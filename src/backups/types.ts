@@ -41,6 +41,8 @@ export interface PeerFacts {
   readonly node: NodeId;
   /** The peer's host can run the guest, its connection is up, and its log follows this view. */
   readonly reachable: boolean;
+  /** The peer has missed heartbeats for an election timeout. It is then not `reachable`. */
+  readonly silent?: boolean;
   /** The peer's guest is in the phase `running`. It may still be stale. */
   readonly running: boolean;
   /** The peer's guest is running, belongs to the VM's current boot, and is neither stale nor unresponsive. */

@@ -21,7 +21,7 @@ export interface AdaptiveLeaseOptions {
   readonly ceilingMs: Milliseconds;
   /**
    * A primary that is deposed within this time of holding a lease counts a false alarm, and requests a longer
-   * lease for as long.
+   * lease for as long. So does one whose silent backup is back within this time.
    */
   readonly falseAlarmMs: Milliseconds;
   readonly decayMs: Milliseconds;
@@ -100,10 +100,13 @@ export class AdaptiveLease {
 
   /** This replica has lost the leadership other than by a transfer. */
   deposed(now: Milliseconds): void {
-    const { falseAlarmMs } = this.options;
-    if (now - this.held.at < falseAlarmMs)
-      this.alarm = { stretch: 2 * this.stretch, until: now + falseAlarmMs };
+    this.noteReturn(now, this.held.at, this.stretch);
     this.held = { at: -Infinity, endsAt: -Infinity };
+  }
+
+  /** A backup that counted as silent is back. */
+  backupReturned(now: Milliseconds, lastActiveAt: Milliseconds): void {
+    this.noteReturn(now, lastActiveAt, this.adapted);
   }
 
   /** On every tick of a primary. */
@@ -123,5 +126,10 @@ export class AdaptiveLease {
     const lapses = leaseEndsAt !== null && leaseEndsAt - now < (this.stretch - next + 1 / 2) * leaseMs;
     const wakes = this.stretch > before && next < this.stretch;
     if (!(wakes && lapses)) this.stretch = next;
+  }
+
+  private noteReturn(now: Milliseconds, lastActiveAt: Milliseconds, stretch: number): void {
+    const { falseAlarmMs } = this.options;
+    if (now - lastActiveAt < falseAlarmMs) this.alarm = { stretch: 2 * stretch, until: now + falseAlarmMs };
   }
 }

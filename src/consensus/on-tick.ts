@@ -157,7 +157,16 @@ export function onHeard(s: State, event: Extract<Event, { type: 'heard' }>): voi
     return;
   }
   s.hintedAt = null;
-  armElection(s, Math.min(event.at, s.now));
+  const from = Math.min(event.at, s.now);
+  if (isFirstSuccessor(s)) s.election.armAt(Math.max(from + s.options.electionTimeoutMinMs, s.votesFrom));
+  else armElection(s, from);
+}
+
+/** Random timeouts only keep candidates apart, so the first of them needs none. */
+function isFirstSuccessor(s: State): boolean {
+  const precedes = (node: NodeId): boolean =>
+    node < s.options.self && node !== s.primary && s.peer(node).link === 'up' && s.peer(node).guestEligible;
+  return s.guestEligible && !s.defersElection && !s.peerIds.some(precedes);
 }
 
 /** Starts a pre-vote as soon as the lease rule allows, with a little jitter. */

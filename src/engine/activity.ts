@@ -1,6 +1,4 @@
-/**
- * Events that a replica reports about itself, for the journal and the metrics. No decision depends on them.
- */
+/** Events that a replica reports about itself, for the journal, the metrics and failure detection. */
 import type { Milliseconds, NodeId, Role } from '../consensus/types.js';
 import type { DisruptionRecord } from '../guest/disruptions.js';
 import type { TransferRecord } from '../transfer/types.js';

@@ -114,6 +114,7 @@ export class ReplicaEngine {
       log,
       peers,
       step,
+      reportIntervalMs: given.reportIntervalMs,
       grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
       configured: () => waitedFor(this.safety.state),
     });
@@ -222,12 +223,9 @@ export class ReplicaEngine {
 
   /** Called when the peer has answered on another path, and is about to be reconnected over that path. */
   onPeerRerouting(peer: NodeId): void {
-    this.step({
-      type: 'peer-rerouting',
-      now: this.ports.clock.now(),
-      node: peer,
-      waitMs: bounds.pathReroutingMs,
-    });
+    const now = this.ports.clock.now();
+    this.detection.silence.onRerouting(peer, now + bounds.pathReroutingMs);
+    this.step({ type: 'peer-rerouting', now, node: peer, waitMs: bounds.pathReroutingMs });
   }
 
   /** Called when another host has replaced the peer. The old host is disconnected and ignored. */
@@ -247,8 +245,11 @@ export class ReplicaEngine {
    */
   onUrgent(from: NodeId, bytes: Uint8Array): void {
     if (this.stopped || !this.peers.connected.has(from)) return;
-    if (bytes[0] === mailTags.beat) this.ports.plane.takeBeat(from, bytes);
-    else if (bytes[0] === mailTags.consensus) this.onConsensusMessage(from, bytes, this.ports.clock.now());
+    const now = this.ports.clock.now();
+    if (bytes[0] === mailTags.consensus) return this.onConsensusMessage(from, bytes, now);
+    if (bytes[0] !== mailTags.beat) return;
+    this.detection.silence.onBeat(from, now);
+    this.ports.plane.takeBeat(from, bytes);
   }
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
@@ -276,6 +277,7 @@ export class ReplicaEngine {
     if (this.maySleep()) pace.loadDetector.watch(now, progress);
     else pace.loadDetector.reset();
     const starved = this.vm.isCpuShort;
+    this.watchBackups(now, progress);
     this.detection.tick(now, progress, {
       load: pace.loadDetector.load,
       sleepMs: pace.sleepMs,
@@ -331,6 +333,14 @@ export class ReplicaEngine {
       isTransferringLeadership: () => this.handover.running,
       dropConnection: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
     });
+  }
+
+  private watchBackups(now: number, progress: PlaneProgress): void {
+    const { self, members, witnesses } = this.options.core;
+    const servers = members.filter((node) => node !== self && !witnesses.includes(node));
+    this.peers.recordActivity(progress);
+    const inSync = this.vm.roster.inSync.current?.members ?? [];
+    if (this.detection.watchBackups(progress, servers, inSync)) this.pace.wake(now);
   }
 
   /**
@@ -451,7 +461,10 @@ export class ReplicaEngine {
     this.observe(this.ports.plane.progress(), now);
     const message = decodeMessage(bytes.subarray(1));
     if (message.type === 'malformed') return this.ports.log('warn', 'malformed control message', { from });
-    if (message.type === 'timeout-now') this.elections.invite(from, message.view);
+    if (message.type === 'timeout-now') {
+      this.elections.invite(from, message.view);
+      this.detection.onInvited(now);
+    }
     this.step({ type: 'mail', now, from, message });
   }
 

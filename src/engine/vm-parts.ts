@@ -54,7 +54,7 @@ type Routing = 'reader' | 'reconnect' | 'sendUrgent' | `on${'Placement' | 'Verdi
 export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly peers: Peers;
   readonly membership: SharedMembership;
-  readonly detection: Pick<Detection, 'report'>;
+  readonly detection: Pick<Detection, 'report' | 'silence'>;
   readonly pace: IdlePace;
   readonly latency: FsyncTimes;
   readonly leaseMs: () => Milliseconds;
@@ -330,6 +330,7 @@ function replicationParts(
     plane,
     roster,
     peers,
+    silence: ports.detection.silence,
     transfer,
     readiness,
     voters,

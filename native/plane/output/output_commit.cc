@@ -297,8 +297,14 @@ bool OutputCommit::Take(Frame frame, Op input) {
     Transmit({0, held_.last(), place, input, frame});
   } else {
     may_release_ = true;
+    if (rule_.relied.empty()) ReportWait();
   }
   return true;
+}
+
+void OutputCommit::ReportWait() {
+  if (std::exchange(reported_rule_, rule_.number) != rule_.number)
+    parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
 }
 
 bool OutputCommit::TakeAck(Frame frame, Op input) {
@@ -343,9 +349,7 @@ OutputPlace OutputCommit::PlaceOf(Frame frame) {
 void OutputCommit::ExpectDifference() {
   if (!parts_.replication->leading() || !parts_.gate->open()) return;
   last_unmatchable_ = last_predicted_ = held_.last() + 1;
-  if (held_.until() != HeldOutput::kAll &&
-      std::exchange(reported_rule_, rule_.number) != rule_.number)
-    parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
+  if (held_.until() != HeldOutput::kAll) ReportWait();
 }
 
 bool OutputCommit::WantsMarks() const {

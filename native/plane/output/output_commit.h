@@ -162,6 +162,8 @@ class OutputCommit {
   [[nodiscard]] OutputPlace PlaceOf(Frame frame);
   // No other guest will produce the next frame, so it needs a checkpoint soon.
   void ExpectDifference();
+  // Tells the engine, once for each rule.
+  void ReportWait();
 
   struct Acknowledged {
     Op since = 0;

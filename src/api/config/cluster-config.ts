@@ -168,11 +168,11 @@ export const timingSchema = z.strictObject({
   electionTimeoutMinMs: milliseconds(10, 60 * second)
     .default(60)
     .describe(
-      'The shortest silence of the primary before a backup starts an election. More than `leaseMs` + `driftMarginMs`.',
+      'The silence of the primary before the first backup starts an election, and of a backup before output stops waiting for it. More than `leaseMs` + `driftMarginMs`.',
     ),
   electionTimeoutMaxMs: milliseconds(11, 120 * second)
     .default(120)
-    .describe('The longest such silence. At least 2 heartbeats more than the shortest.'),
+    .describe('The longest silence before the other backups start one. At least 2 heartbeats more.'),
   retryMs: milliseconds(1, 10 * second)
     .default(10)
     .describe(

@@ -24,6 +24,7 @@ import { BackupKinds } from './backup-kinds.js';
 import { ResyncTurns } from './resync-turns.js';
 import type { LeadingFacts } from '../vm/boots.js';
 import type { Peers } from '../members/peers.js';
+import type { Silence } from '../members/silence.js';
 import type { Readiness } from '../vm/readiness.js';
 import { isHere, type Roster, successors, type Survey } from '../vm/roster.js';
 import type { Voters } from '../vm/voters.js';
@@ -34,6 +35,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'cpuMismatch' | 
   readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'requireLoggedInput' | 'streamDrop'>;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'recentlyActive'>;
+  readonly silence: Pick<Silence, 'has'>;
   readonly transfer: Pick<
     SessionDriver,
     | 'sessions'
@@ -123,7 +125,11 @@ export class Backups {
     const sourceless = source != null && source.phase !== 'running' && !hasSuccessor;
     transfer.tick({ view, primary, leads, sourceless, holdsBack, differing, peers });
     if (this.core === null) return;
-    const backups = peers.map((peer, at) => ({
+    // Output stops waiting for a silent peer. Its sessions have their own, longer deadlines.
+    const judged = peers.map((peer) =>
+      this.ports.silence.has(peer.node) ? { ...peer, reachable: false, silent: true } : peer,
+    );
+    const backups = judged.map((peer, at) => ({
       node: peer.node,
       availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
     }));
@@ -148,7 +154,7 @@ export class Backups {
     this.step({
       type: 'tick',
       ...facts,
-      peers: peers.map((peer) => ({ ...peer, repairableSince: this.repairableSince(peer) })),
+      peers: judged.map((peer) => ({ ...peer, repairableSince: this.repairableSince(peer) })),
       lackInput,
       durable: this.durable(peers),
       sessions: transfer.sessions,

@@ -11,7 +11,7 @@ import {
   type Waits,
 } from '../../consensus/adaptive-lease.js';
 import { RoundTrip } from '../../consensus/round-trip.js';
-import type { Event, Milliseconds } from '../../consensus/types.js';
+import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { HostReport } from '../../wire/engine-mail.js';
@@ -19,11 +19,13 @@ import type { View } from '../../wire/viewstamp.js';
 import type { Activity } from '../activity.js';
 import type { Load } from '../load-detector.js';
 import type { Peers } from './peers.js';
+import { Silence } from './silence.js';
 import type { EnginePorts } from '../types.js';
 
 export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log'> {
   readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
-  readonly peers: Pick<Peers, 'connected' | 'reports'>;
+  readonly peers: Pick<Peers, 'activeAt' | 'connected' | 'reports'>;
+  readonly reportIntervalMs: Milliseconds;
   /** The lease and the election timeouts of the safety settings, before they are lengthened. */
   configured(): Waits;
   /** The lease that the data plane grants, before it is lengthened. */
@@ -45,10 +47,12 @@ export interface Rest {
 
 export class Detection {
   readonly roundTrip = new RoundTrip();
+  readonly silence: Silence;
   private readonly options: AdaptiveLeaseOptions;
   private readonly ports: DetectionPorts;
   private readonly adaptiveLease: AdaptiveLease;
   private heartbeatAt: Milliseconds = -Infinity;
+  private invitedAt: Milliseconds = -Infinity;
   private electedView: View = 0;
   /** When this replica learnt of each unplanned election. */
   private readonly elections = new Map<View, Milliseconds>();
@@ -59,6 +63,10 @@ export class Detection {
     this.options = options;
     this.ports = ports;
     this.adaptiveLease = new AdaptiveLease(options);
+    this.silence = new Silence(
+      (peer) => ports.peers.activeAt(peer),
+      bounds.silentReports * ports.reportIntervalMs,
+    );
   }
 
   get waits(): Waits {
@@ -97,10 +105,21 @@ export class Detection {
     if (stretch !== before) this.apply();
   }
 
+  /** The primary has asked this replica to start an election. */
+  onInvited(now: Milliseconds): void {
+    this.invitedAt = now;
+  }
+
   /** Records a step-down or an election. `planned`: a leadership transfer was in progress. */
   observe(activity: Activity, view: View, planned: boolean): void {
     if (activity.type === 'stepped-down' && !planned) this.adaptiveLease.deposed(this.ports.clock.now());
-    if (activity.type !== 'elected' || !['timeout', 'regained'].includes(activity.cause.type)) return;
+    if (activity.type !== 'elected') return;
+    const { cause } = activity;
+    // Heartbeats are at most half a lease apart. Those of a primary that hands over end on purpose.
+    const { leaseMs } = this.waits;
+    const hasFailed = cause.type === 'timeout' && this.invitedAt < this.heartbeatAt - leaseMs;
+    this.silence.elected(hasFailed ? cause.of : null, this.heartbeatAt + leaseMs / 2);
+    if (cause.type !== 'timeout' && cause.type !== 'regained') return;
     this.electedView = view;
     this.count(view);
   }
@@ -142,6 +161,25 @@ export class Detection {
   }
 
   /**
+   * Judges the silence of `servers`, after the peers' activity was recorded. Returns whether one of `inSync`
+   * is about to be silent, so that the next tick must not be late.
+   */
+  watchBackups(progress: PlaneProgress, servers: readonly NodeId[], inSync: readonly NodeId[]): boolean {
+    const sentAt = progress.role === 'leading' ? this.answeredAt(progress.leaseEndsAt) : null;
+    if (sentAt === null) return false;
+    // The data plane may not have lowered the stretch yet.
+    const answeredAt = Math.min(sentAt, this.ports.clock.now());
+    const { leaseMs, electionTimeoutMinMs: timeoutMs } = this.waits;
+    for (const peer of servers) {
+      const follows = progress.acked[peer] !== null;
+      const isInSync = inSync.includes(peer);
+      const activeAt = this.silence.watch(peer, { answeredAt, timeoutMs, follows, isInSync });
+      if (activeAt !== null) this.adaptiveLease.backupReturned(this.ports.clock.now(), activeAt);
+    }
+    return inSync.some((peer) => this.silence.isLate(peer, answeredAt, 0.75 * leaseMs));
+  }
+
+  /**
    * Passes the factor that lengthens the lease to the data plane and the core. Also called when the
    * configured times have changed.
    */
@@ -152,9 +190,14 @@ export class Detection {
   }
 
   private measure(now: Milliseconds, leaseEndsAt: Milliseconds | null): void {
-    const leaseMs = this.ports.grantedLeaseMs();
-    const sentAt = leaseEndsAt === null ? null : leaseEndsAt - this.adaptiveLease.stretch * leaseMs;
-    this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
+    const intervalMs = this.ports.grantedLeaseMs();
+    this.roundTrip.observe({ now, sentAt: this.answeredAt(leaseEndsAt), intervalMs });
+  }
+
+  /** When the heartbeat was sent on which the lease rests. */
+  private answeredAt(leaseEndsAt: Milliseconds | null): Milliseconds | null {
+    if (leaseEndsAt === null) return null;
+    return leaseEndsAt - this.adaptiveLease.stretch * this.ports.grantedLeaseMs();
   }
 
   /** The largest factor by which another member asks to lengthen the lease. */

@@ -91,9 +91,12 @@ export class Peers {
 
   /** Whether the peer is reachable, and has shown activity after `since`. */
   isActiveSince(peer: NodeId, since: Milliseconds): boolean {
-    return (
-      this.reaches(peer) && Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0) > since
-    );
+    return this.reaches(peer) && this.activeAt(peer) > since;
+  }
+
+  /** When the peer last showed activity; 0: never. */
+  activeAt(peer: NodeId): Milliseconds {
+    return Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0);
   }
 
   /**
@@ -137,7 +140,7 @@ export class Peers {
     this.settledAt = now;
     for (const [peer, suspicion] of this.suspicions) {
       if (stalled) suspicion.since = now;
-      const activeAt = Math.max(this.activityAt.get(peer) ?? 0, this.messageAt.get(peer) ?? 0);
+      const activeAt = this.activeAt(peer);
       const silent = now - Math.max(activeAt, suspicion.since) > silenceMs;
       const active = activeAt > suspicion.since + proofMs;
       if ((!silent && !active) || suspicion.isAlive === !silent) continue;
