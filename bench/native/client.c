@@ -1,6 +1,7 @@
 // Loads the guest, and prints what it achieved as JSON:
 //   client SECONDS ECHOES/S WORK OPERATIONS/S TCP-PORT
 // WORK and the port are those of protocol.h; port 0 opens no connection.
+// With kServe, ECHOES/S is the number of clients, each of which waits for its echo.
 #define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier)
 #include <arpa/inet.h>
 #include <err.h>
@@ -14,7 +15,7 @@
 
 #include "protocol.h"
 
-enum { kBurst = 64, kWaitsMost = 1 << 24, kPollUs = 200, kControlTries = 600 };
+enum { kBurst = 64, kWaitsMost = 1 << 24, kPollUs = 200, kControlTries = 600, kSilentMs = 5000 };
 
 typedef struct {
   double sent_at, unused;
@@ -93,6 +94,17 @@ static long Transfer(int fd, int port) {
   return bytes > 0 ? bytes : 0;
 }
 
+static void RunClosedLoop(int fd, long clients, double end) {
+  struct pollfd guest = {.fd = fd, .events = POLLIN};
+  for (long idle = clients; Now() < end;) {
+    SendEchoes(fd, idle);
+    if (poll(&guest, 1, kSilentMs) != 1) errx(1, "the guest does not respond");
+    const long before = echoed;
+    ReceiveEchoes(fd);
+    idle = echoed - before;
+  }
+}
+
 static int Compare(const void* one, const void* other) {
   const float difference = *(const float*)one - *(const float*)other;
   return (difference > 0) - (difference < 0);
@@ -112,6 +124,7 @@ int main(int count, char** words) {
   const int stream = port == 0 ? -1 : Connect(SOCK_STREAM, port);
   const double end = Now() + seconds;
   const uint32_t done_before = SetWork((Control){.work = work, .cycles_apart = apart});
+  if (work == kServe) RunClosedLoop(echoes, (long)echo_rate, end);
   long bytes = 0;
   double due = Now();
   while (Now() < end) {

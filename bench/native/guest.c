@@ -11,7 +11,9 @@ enum {
   kApicCount = 0x380 / 4,
   kApicDivide = 0x3e0 / 4
 };
-enum { kTimerVector = 48, kTickNs = 200000 };
+enum { kTimerVector = 48, kTickNs = 200000, kServingTickNs = 4000000 };
+// A request writes some of the pages that all share, as a kernel's are, and one of its own.
+enum { kSharedPages = 96, kSharedPerRequest = 32 };
 // Time in which the guest did not run is made up for by about 2 ms at most.
 enum { kCatchUpCycles = 5000000 };
 
@@ -85,6 +87,13 @@ static bool Work(uint32_t work) {
   return true;
 }
 
+void Serve(uint32_t cycles) {
+  const uint64_t end = __builtin_ia32_rdtsc() + cycles;
+  for (int write = 0; write < kSharedPerRequest; ++write) ++memory[Random(kSharedPages)][write];
+  ++memory[Random(kHotSetPages)][Random(kPageWords)];
+  while (__builtin_ia32_rdtsc() < end) continue;
+}
+
 static void StartTimer(void) {
   static uint16_t gates[kTimerVector + 1][4] = {[kTimerVector] = {0, 8, 0x8e00, 0}};
   gates[kTimerVector][0] = (uintptr_t)on_timer;
@@ -100,17 +109,18 @@ static void StartTimer(void) {
 int main(void) {
   for (int page = 0; page < kMemoryPages; ++page) FillPage(memory[page]);
   FillDisk();
-  StartNetwork(memory);
+  StartNetwork(memory, kTimerVector);
   StartTimer();
   Control control = {0};
   for (uint64_t due = 0;;) {
     const uint64_t now = __builtin_ia32_rdtsc();
     if (due + kCatchUpCycles < now) due = now - kCatchUpCycles;
-    for (; control.work != kNoWork && due < now; due += control.cycles_apart)
-      control.done += Work(control.work);
+    const bool is_paced = control.work != kNoWork && control.work < kServe;
+    for (; is_paced && due < now; due += control.cycles_apart) control.done += Work(control.work);
     Notify(&disk);
     PollNetwork(&control);
-    apic[kApicCount] = kTickNs;
+    if (control.work == kSpin) continue;
+    apic[kApicCount] = control.work == kServe ? kServingTickNs : kTickNs;
     __asm__("sti; hlt; cli" ::: "memory");
   }
 }

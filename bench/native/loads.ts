@@ -5,10 +5,20 @@ import { outputOf } from '../../test/chaos/programs.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 /** As protocol.h has them. */
-const works = ['none', 'words', 'pages', 'hot-pages', 'frames', 'disk', 'disk-flush'] as const;
+const works = [
+  'none',
+  'words',
+  'pages',
+  'hot-pages',
+  'frames',
+  'disk',
+  'disk-flush',
+  'serve',
+  'spin',
+] as const;
 const [uploadPort, downloadPort] = [9, 19];
 
-/** Rates are those offered, per second. */
+/** Rates are those offered, per second. With `serve`, `echoes` counts clients, and the rate gives the service time. */
 export interface Load {
   readonly unit: 'byte' | 'echo' | 'page';
   readonly echoes?: number;
@@ -22,6 +32,10 @@ export const loads = {
   upload: { unit: 'byte', port: uploadPort },
   'echo-50k': { unit: 'echo', echoes: 50_000 },
   'echo-200k': { unit: 'echo', echoes: 200_000 },
+  'serve-1': { unit: 'echo', echoes: 1, work: ['serve', 100_000] },
+  'serve-16': { unit: 'echo', echoes: 16, work: ['serve', 100_000] },
+  'serve-128': { unit: 'echo', echoes: 128, work: ['serve', 100_000] },
+  'spin-100': { unit: 'echo', echoes: 100, work: ['spin', 100] },
   words: { unit: 'page', work: ['words', 400_000] },
   'words-echo': { unit: 'page', work: ['words', 400_000], echoes: 20_000 },
   pages: { unit: 'page', work: ['pages', 400_000] },

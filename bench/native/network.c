@@ -170,6 +170,9 @@ static void TakeDatagram(const Frame* in, Control* control) {
     *control = out->udp.payload;
     to_client = *out;
     to_client.ip.destination = kUnusedAddress;
+    input.no_interrupts = control->work != kServe;
+  } else if (control->work == kServe) {
+    Serve(control->cycles_apart);
   }
   SendSlot(offsetof(Frame, udp) + sizeof(Udp), 0);
 }
@@ -201,12 +204,14 @@ static void ServeConnection(void) {
   }
 }
 
-void StartNetwork(const void* payload) {
+void StartNetwork(const void* payload, uint8_t vector) {
   data = payload;
   const uint16_t port = OpenDevice(0x1000, kFeatures);
   ReadConfig(port, own_mac.bytes, sizeof own_mac);
   OpenQueue(&input, port, 0);
   OpenQueue(&output, port, 1);
+  EnableInterrupt(&input, 0x1000, vector);
+  input.no_interrupts = 1;
   StartDevice(port);
   for (int id = 0; id < kQueueSize; ++id) {
     Describe(&input, id, buffers[id], sizeof buffers[id], kDeviceWrites);

@@ -5,8 +5,10 @@
 
 #include "protocol.h"
 
-// `payload`: 64 KiB that all TCP output repeats.
-void StartNetwork(const void* payload);
+// `payload`: 64 KiB that all TCP output repeats. With kServe, input raises the interrupt `vector`.
+void StartNetwork(const void* payload, uint8_t vector);
+// In guest.c: the work for one echo.
+void Serve(uint32_t cycles);
 // A client may read and change `control`.
 void PollNetwork(Control* control);
 // A large TCP frame that the client's host counts and drops. False: the NIC has no room.
