@@ -120,8 +120,7 @@ export class Benchmark {
       const outage = await measureOutage(cluster, setup);
       this.interrupt.check();
       kills.push(outage);
-      say(`killed ${outage.killed}: outage of ${outage.outageMs.toFixed(0)} ms`);
-      if (left > 1) await cluster.revive(outage.killed);
+      say(`outage of ${outage.outageMs.toFixed(0)} ms`);
     }
   }
 

@@ -125,9 +125,29 @@ export class Cluster implements Target {
     return unprotectedEventsIn(this.directory, this.identity().nodes);
   }
 
-  /** Kills the primary's host so that no FIN or RST reaches a peer. Returns its name. */
+  /** Returns the name of the host. */
   async killPrimary(): Promise<string> {
-    const { node, index, pid, guest } = primaryAmong(await this.replicas());
+    return this.kill(primaryAmong(await this.replicas()));
+  }
+
+  /** Returns the name of the host. */
+  async killBackup(): Promise<string> {
+    const backup = (await this.replicas()).find(({ role, guest }) => role === 'backup' && guest.pid !== null);
+    if (backup === undefined) throw new Error('no backup has a guest');
+    return this.kill(backup);
+  }
+
+  async transferLeadership(): Promise<void> {
+    await this.falcon('transfer-leader');
+  }
+
+  async revive(node: string): Promise<void> {
+    await outputOf([join(this.deployment.checkout, 'cluster/hosts/net'), 'heal', this.directory, node]);
+    await this.falcon('up', '--node', node);
+  }
+
+  /** No FIN or RST reaches a peer. */
+  private kill({ node, index, pid, guest }: ReplicaStatus): string {
     const pids = guest.pid === null ? [pid] : [pid, guest.pid];
     const switches = this.netns.replace(/client$/, 'lan');
     const input = `link set lan${index + 1} nomaster\nlink set rep${index + 1} nomaster\n`;
@@ -139,11 +159,6 @@ export class Cluster implements Target {
       for (const one of pids) signal(one, 'SIGKILL');
     }
     return node;
-  }
-
-  async revive(node: string): Promise<void> {
-    await outputOf([join(this.deployment.checkout, 'cluster/hosts/net'), 'heal', this.directory, node]);
-    await this.falcon('up', '--node', node);
   }
 
   private makeWitness(): void {

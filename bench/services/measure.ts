@@ -1,4 +1,4 @@
-/** One run of one load, and one host death. */
+/** One run of one load, and one round of outages. */
 import type { TakeoverStatus } from '../../src/api/admin/status.js';
 import type { Load } from './catalog.js';
 import type { Cluster } from './cluster.js';
@@ -39,26 +39,36 @@ export async function withIdleConnections(
   });
 }
 
+/** Each time is the longest silence on a connection that must survive. */
 export interface Outage {
-  readonly killed: string;
-  /** The longest silence on a connection that must survive. */
+  /** At the primary's death. */
   readonly outageMs: number;
   /** As the new primary reports it. */
   readonly takeover: TakeoverStatus;
+  readonly backupDeathMs: number;
+  readonly transferMs: number;
 }
 
-/** Kills the primary's host. */
+/** Transfers leadership, kills a backup's host, and kills the primary's. Both hosts return. */
 export function measureOutage(cluster: Cluster, setup: Setup): Promise<Outage> {
   return withProbe(cluster, setup.service, async (probe) => {
-    // The first `gap` starts the requests, and the second discards the warm-up.
+    const gapAt = async <T>(event: () => Promise<T>): Promise<[ms: number, result: T]> => {
+      await cluster.settle();
+      // This discards what came before.
+      await probe.say('gap', limits.outageMs);
+      const result = await event();
+      await setup.interrupt.pause(limits.settleMs);
+      return [await probe.say('gap', limits.outageMs), result];
+    };
+    // The first `gap` starts the requests.
     await probe.say('gap', limits.outageMs);
-    await cluster.settle();
-    await probe.say('gap', limits.outageMs);
-    const killed = await cluster.killPrimary();
-    await setup.interrupt.pause(limits.settleMs);
-    const outageMs = await probe.say('gap', limits.outageMs);
+    const [transferMs] = await gapAt(() => cluster.transferLeadership());
+    const [backupDeathMs, backup] = await gapAt(() => cluster.killBackup());
+    await cluster.revive(backup);
+    const [outageMs, killed] = await gapAt(() => cluster.killPrimary());
     const takeover = primaryAmong(await cluster.replicas(killed)).lastTakeover;
     if (takeover === undefined) throw new Error('the new primary reports no takeover');
-    return { killed, outageMs, takeover };
+    await cluster.revive(killed);
+    return { outageMs, takeover, backupDeathMs, transferMs };
   });
 }

@@ -130,7 +130,8 @@ function coloRow(result: LoadResult): Row {
 
 function outageRow(result: OutageResult): Row {
   const { service, build, lan } = result;
-  const { outagesMs, medianMs, detectionMs, afterDetectionMs, takeoverMs } = summarizeOutages(result);
+  const summary = summarizeOutages(result);
+  const { outagesMs, medianMs, detectionMs, afterDetectionMs, takeoverMs } = summary;
   return {
     service,
     build,
@@ -140,6 +141,8 @@ function outageRow(result: OutageResult): Row {
     'after detection': fixed(afterDetectionMs),
     takeover: fixed(takeoverMs),
     kills: outagesMs.map((ms) => fixed(ms)).join(' '),
+    "backup's death": fixed(summary.backupDeathMs),
+    transfer: fixed(summary.transferMs),
   };
 }
 
@@ -154,7 +157,10 @@ export function sectionLines(section: Section): string[] {
     ...table('CPU per request, in µs (both backups together)', loads.flatMap(cpuRows)),
     ...table('Against the other build', loads.filter(({ runs }) => runs.other.length > 0).map(ratioRow)),
     ...table('Against QEMU COLO', loads.filter(({ runs }) => runs.colo.length > 0).map(coloRow)),
-    ...table('Outage at a silent host death, in ms', outages.map(outageRow)),
+    ...table(
+      "Outage at the silent death of the primary's host, and at other events, in ms",
+      outages.map(outageRow),
+    ),
   ];
 }
 

@@ -78,6 +78,8 @@ export interface OutageSummary {
   readonly afterDetectionMs: number;
   /** The part of `afterDetectionMs` until the new primary may send. */
   readonly takeoverMs: number;
+  readonly backupDeathMs: number;
+  readonly transferMs: number;
 }
 
 export function summarizeOutages({ kills }: OutageResult): OutageSummary {
@@ -87,5 +89,7 @@ export function summarizeOutages({ kills }: OutageResult): OutageSummary {
     detectionMs: medianOf(kills, ({ takeover }) => takeover.detectMs),
     afterDetectionMs: medianOf(kills, ({ outageMs, takeover }) => outageMs - takeover.detectMs),
     takeoverMs: medianOf(kills, ({ takeover }) => takeover.electMs + takeover.catchUpMs + takeover.gateMs),
+    backupDeathMs: medianOf(kills, ({ backupDeathMs }) => backupDeathMs),
+    transferMs: medianOf(kills, ({ transferMs }) => transferMs),
   };
 }

@@ -63,8 +63,9 @@ void t.test('share and ratio compare medians', async (t) => {
 
 void t.test('each outage loses its own detection time', async (t) => {
   const kill = (outageMs: number, detectMs: number): Outage => ({
-    killed: 'h1',
     outageMs,
+    backupDeathMs: outageMs / 2,
+    transferMs: detectMs / 2,
     takeover: { view: 2, at: '', detectMs, electMs: 8, catchUpMs: 4, gateMs: 1 },
   });
   const kills = [kill(100, 80), kill(140, 60), kill(150, 120)];
@@ -74,6 +75,8 @@ void t.test('each outage loses its own detection time', async (t) => {
     detectionMs: 80,
     afterDetectionMs: 30,
     takeoverMs: 13,
+    backupDeathMs: 70,
+    transferMs: 40,
   });
 });
 
