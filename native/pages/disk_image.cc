@@ -132,6 +132,11 @@ Status DiskImage::WriteBytes(size_t at, std::span<const std::byte> from) {
 
 Status DiskImage::Force() { return AfterWriteBack(fdatasync(fd_.get())); }
 
+Status DiskImage::BeginWriteBack() {
+  return AfterWriteBack(
+      sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE));
+}
+
 Status DiskImage::WriteScattered(std::span<const PageWrite> writes) {
   const bool full = writes.size() == kDirectWritePages;
   if (full && writes_directly_ && WriteDirectly(fd_.get(), writes.first<kDirectWritePages>()))
@@ -139,9 +144,7 @@ Status DiskImage::WriteScattered(std::span<const PageWrite> writes) {
   for (const auto& [page, content] : writes) {
     if (Status s = Write(page, {content, kPageBytes}); !s.ok()) return s;
   }
-  if (!full) return Ok();
-  return AfterWriteBack(
-      sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE));
+  return full ? BeginWriteBack() : Ok();
 }
 
 // The kernel takes what it could not write for written: only the disk itself can tell.

@@ -48,6 +48,8 @@ class DiskImage {
   Status Zero(PageRun run);
   // What was written survives a loss of power. Errors: DISK_FAILED.
   Status Force();
+  // Waits only for the write-back before. Errors: as Force, also those of that write-back.
+  Status BeginWriteBack();
   // At most kDirectWritePages. A full set also waits for the disk. Errors: as Force.
   Status WriteScattered(std::span<const PageWrite> writes);
   [[nodiscard]] bool writes_directly() const { return writes_directly_; }

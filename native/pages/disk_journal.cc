@@ -7,6 +7,8 @@
 #include <cerrno>
 #include <filesystem>
 #include <numeric>
+#include <random>
+#include <utility>
 
 #include "os/check.h"
 #include "os/crc32c.h"
@@ -16,8 +18,11 @@
 namespace falcon {
 namespace {
 
-constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
-constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
+constexpr uint64_t kMagic = 0x334a4c46;  // "FLJ3"
+// A lap ends with the record that reaches this size.
+constexpr size_t kLapBytes = size_t{16} << 20;
+constexpr Nanoseconds kWriteBackInterval = 100 * kMillisecond;
+constexpr size_t kWordsInPage = kPageBytes / sizeof(uint64_t);
 constexpr size_t kRunPages = 256;
 constexpr size_t kDirectRunPages = 15;           // longer runs go through the page cache
 constexpr size_t kSyncBytes = size_t{16} << 20;  // between two fsyncs
@@ -43,11 +48,10 @@ std::span<const std::byte> Gather(const DiskBatch& batch, std::span<const size_t
 
 // `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
-                 DiskImage* image, std::atomic<uint64_t>* syncs) {
+                 DiskImage* image, size_t* unforced, std::atomic<uint64_t>* syncs) {
   const size_t scattered_run = image->writes_directly() ? kDirectRunPages : 1;
   std::vector<std::byte> gathered;
   std::vector<PageWrite> scattered;
-  size_t bytes = 0;
   for (size_t at = 0; at < order.size();) {
     const uint64_t start = batch.pages[order[at]];
     size_t count = 1;
@@ -62,19 +66,24 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
       if (Status s = image->Write(start - first, run); !s.ok()) return s;
     }
     at += count;
-    bytes += count * kPageBytes;
-    const bool forces = bytes >= kSyncBytes || at == order.size();
-    if (!forces && scattered.size() < kDirectWritePages) continue;
+    *unforced += count * kPageBytes;
+    const bool forces = *unforced >= kSyncBytes;
+    if (!forces && at < order.size() && scattered.size() < kDirectWritePages) continue;
     if (Status s = image->WriteScattered(scattered); !s.ok()) return s;
     if (Status s = forces ? image->Force() : Ok(); !s.ok()) return s;
     ++*syncs;
     scattered.clear();
-    if (forces) bytes = 0;
+    if (forces) *unforced = 0;
   }
   return Ok();
 }
 
 }  // namespace
+
+uint64_t DiskJournal::RandomLap() {
+  std::random_device source;
+  return std::uniform_int_distribution<uint64_t>()(source);
+}
 
 Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks) {
   FALCON_CHECK(durable() == 0);
@@ -83,6 +92,7 @@ Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks
   intents_.clear();
   pages_ = 0;
   if (Status s = OpenImages(disks); !s.ok()) return s;
+  unforced_.assign(images_.size(), 0);
   return CreateFile();
 }
 
@@ -99,27 +109,58 @@ Status DiskJournal::Commit(const DiskBatch& batch) {
 
 Status DiskJournal::CommitAtomically(const DiskBatch& batch) {
   if (!recorded_) {
-    may_replay_ = true;
+    // A full volume may have room for a record at the beginning of the file.
+    if (Status s = failed_ ? Settle() : Ok(); !s.ok()) return s;
+    may_replay_ = failed_ = true;
     if (Status s = WriteRecord(batch); !s.ok()) return s;
     recorded_ = true;
     ++durable_;
+    AddIntents(batch);
+    if (Status s = Apply(batch); !s.ok()) return s;
+    if (Status s = WriteBackIfDue(batch.began); !s.ok()) return s;
+    failed_ = false;
   }
-  if (Status s = Apply(batch); !s.ok()) return s;
-  if (Status s = InvalidateRecord(); !s.ok()) return s;
+  if (Status s = failed_ || end_ >= kLapBytes ? Settle() : Ok(); !s.ok()) return s;
   recorded_ = false;
   return Ok();
 }
 
+// The replay of an older record would undo these writes.
 Status DiskJournal::CommitInPlace(const DiskBatch& batch) {
-  if (Status s = PreventReplay(); !s.ok()) return s;
+  if (Status s = Settle(); !s.ok()) return s;
+  AddIntents(batch);
+  if (Status s = StoreIntents(); !s.ok()) return s;
   if (Status s = Apply(batch); !s.ok()) return s;
+  if (Status s = ForceImages(); !s.ok()) return s;
   ++durable_;
+  return Ok();
+}
+
+// The invalidation is durable before the next lap begins. Otherwise a power cut could leave only
+// the first records of this one, whose replay would undo the others.
+Status DiskJournal::Settle() {
+  if (!may_replay_) return Ok();
+  if (std::exchange(failed_, true)) {
+    for (const Record& record : records_) {
+      if (Status s = ApplyAgain(record); !s.ok()) return s;
+    }
+  }
+  if (Status s = ForceImages(); !s.ok()) return s;
+  records_.clear();
+  // Until now a recovery has found the written regions in the records.
+  if (Status s = StoreIntents(); !s.ok()) return s;
+  const uint64_t zero = 0;
+  if (Status s = Write(0, std::as_bytes(std::span(&zero, 1))); !s.ok()) return s;
+  if (Status s = Sync(); !s.ok()) return s;
+  may_replay_ = failed_ = false;
+  end_ = 0;
+  ++lap_;
   return Ok();
 }
 
 Status DiskJournal::Close() {
   FALCON_CHECK(!recorded_);
-  if (Status s = PreventReplay(); !s.ok()) return s;
+  if (Status s = Settle(); !s.ok()) return s;
   fd_.Reset();
   images_.clear();
   intents_.clear();
@@ -155,34 +196,48 @@ Status DiskJournal::WriteRecord(const DiskBatch& batch) {
   std::vector<uint64_t> words{0, images_.size() | batch.pages.size() << 32};
   for (const DiskImage& image : images_) words.push_back(image.pages());
   words.insert(words.end(), batch.pages.begin(), batch.pages.end());
-  if (!batch.zeroed.empty()) words.push_back(batch.zeroed.size());
+  words.push_back(batch.zeroed.size());
   for (const PageRun range : batch.zeroed) words.insert(words.end(), {range.first, range.count});
+  words.push_back(lap_);
+  // With whole pages, a torn write cannot damage the record before.
+  words.resize((words.size() + kWordsInPage - 1) / kWordsInPage * kWordsInPage);
   const auto head = std::as_bytes(std::span(words));
   const uint64_t checksum = Crc32c(batch.contents, Crc32c(head.subspan(sizeof(uint64_t))));
-  words[0] = (batch.zeroed.empty() ? kMagic : kMagicWithRanges) | checksum << 32;
-  if (Status s = Write(0, head); !s.ok()) return s;
+  words[0] = kMagic | checksum << 32;
+  if (Status s = Write(end_, head); !s.ok()) return s;
+  const size_t contents_at = end_ + head.size();
   for (size_t at = 0; at < batch.contents.size();) {
     const size_t bytes = std::min(kWriteBackBytes, batch.contents.size() - at);
-    if (Status s = Write(head.size() + at, std::span(batch.contents).subspan(at, bytes)); !s.ok())
+    if (Status s = Write(contents_at + at, std::span(batch.contents).subspan(at, bytes)); !s.ok())
       return s;
     at += bytes;
-    if (at % kSyncBytes != 0 && at < batch.contents.size()) {
+    if (at == batch.contents.size()) break;
+    if (at % kSyncBytes != 0) {
       // The fsync reports any error.
       sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WRITE);
     } else if (Status s = Sync(); !s.ok()) {
       return s;
     }
   }
-  return batch.contents.empty() ? Sync() : Ok();
+  if (Status s = Sync(); !s.ok()) return s;
+  records_.push_back({{batch.pages, {}, batch.zeroed}, contents_at});
+  end_ = contents_at + batch.contents.size();
+  return Ok();
 }
 
 Status DiskJournal::Apply(const DiskBatch& batch) {
-  if (Status s = StoreIntents(batch); !s.ok()) return s;
   if (Status s = ZeroImages(batch); !s.ok()) return s;
   return WriteImages(batch);
 }
 
-Status DiskJournal::StoreIntents(const DiskBatch& batch) {
+Status DiskJournal::ApplyAgain(const Record& record) {
+  DiskBatch batch = record.batch;
+  batch.contents.resize(batch.pages.size() * kPageBytes);
+  const int error = ReadOrWriteAll(pread, fd_.get(), record.contents_at, std::span(batch.contents));
+  return error == 0 ? Apply(batch) : Failed("read", error);
+}
+
+void DiskJournal::AddIntents(const DiskBatch& batch) {
   size_t first = 0;
   for (size_t disk = 0; disk < images_.size(); ++disk) {
     const size_t end = first + images_[disk].pages();
@@ -193,26 +248,30 @@ Status DiskJournal::StoreIntents(const DiskBatch& batch) {
     };
     for (const uint64_t page : batch.pages) add({page, 1});
     for (const PageRun range : batch.zeroed) add(range);
-    if (Status s = intents_[disk].Store(); !s.ok()) return s;
     first = end;
+  }
+}
+
+Status DiskJournal::StoreIntents() {
+  for (WriteIntents& intents : intents_) {
+    if (Status s = intents.Store(); !s.ok()) return s;
   }
   return Ok();
 }
 
 Status DiskJournal::ZeroImages(const DiskBatch& batch) {
   size_t first = 0;
-  for (DiskImage& image : images_) {
-    bool changed = false;
+  for (size_t disk = 0; disk < images_.size(); ++disk) {
+    DiskImage& image = images_[disk];
     for (const PageRun range : batch.zeroed) {
       const size_t end = std::min(range.first + range.count, first + image.pages());
       for (size_t page = std::max(range.first, first); page < end; page += kZeroPages) {
         const PageRun step{page - first, std::min(kZeroPages, end - page)};
         if (Status s = image.Zero(step); !s.ok()) return s;
-        changed = true;
+        unforced_[disk] += step.count * kPageBytes;
         ++syncs_;
       }
     }
-    if (Status s = changed ? image.Force() : Ok(); !s.ok()) return s;
     first += image.pages();
   }
   return Ok();
@@ -224,26 +283,34 @@ Status DiskJournal::WriteImages(const DiskBatch& batch) {
   std::iota(order.begin(), order.end(), size_t{0});
   std::ranges::sort(order, {}, page_at);
   size_t first = 0;
-  for (DiskImage& image : images_) {
-    const auto begin = std::ranges::lower_bound(order, first, {}, page_at);
-    const auto end = std::ranges::lower_bound(order, first + image.pages(), {}, page_at);
-    if (Status s = WriteRuns(batch, {begin, end}, first, &image, &syncs_); !s.ok()) return s;
+  for (size_t disk = 0; disk < images_.size(); ++disk) {
+    DiskImage& image = images_[disk];
+    const std::span own(std::ranges::lower_bound(order, first, {}, page_at),
+                        std::ranges::lower_bound(order, first + image.pages(), {}, page_at));
+    if (Status s = WriteRuns(batch, own, first, &image, &unforced_[disk], &syncs_); !s.ok())
+      return s;
     first += image.pages();
   }
   return Ok();
 }
 
-Status DiskJournal::InvalidateRecord() {
-  const uint64_t zero = 0;
-  return Write(0, std::as_bytes(std::span(&zero, 1)));
+// That keeps settling short, and shows a disk that fails or hangs long before the lap ends.
+Status DiskJournal::WriteBackIfDue(Nanoseconds now) {
+  if (now - written_back_at_ < kWriteBackInterval) return Ok();
+  written_back_at_ = now;
+  for (size_t disk = 0; disk < images_.size(); ++disk) {
+    if (Status s = unforced_[disk] == 0 ? Ok() : images_[disk].BeginWriteBack(); !s.ok()) return s;
+  }
+  return Ok();
 }
 
-// The replay of an old record would undo later writes that have none.
-Status DiskJournal::PreventReplay() {
-  if (!may_replay_) return Ok();
-  if (Status s = InvalidateRecord(); !s.ok()) return s;
-  if (Status s = Sync(); !s.ok()) return s;
-  may_replay_ = false;
+Status DiskJournal::ForceImages() {
+  for (size_t disk = 0; disk < images_.size(); ++disk) {
+    if (unforced_[disk] == 0) continue;
+    if (Status s = images_[disk].Force(); !s.ok()) return s;
+    unforced_[disk] = 0;
+    ++syncs_;
+  }
   return Ok();
 }
 

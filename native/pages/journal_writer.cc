@@ -45,7 +45,8 @@ Status JournalWriter::Work::Continue() {
   opened = true;
   if (Status s = batch == nullptr ? Ok() : journal.Commit(*batch); !s.ok()) return s;
   batch.reset();
-  if (Status s = then == Then::kStayOpen ? Ok() : journal.Close(); !s.ok()) return s;
+  if (then == Then::kStayOpen) return Ok();
+  if (Status s = then == Then::kSettle ? journal.Settle() : journal.Close(); !s.ok()) return s;
   // The record is invalid by now; this only gives its room back.
   if (then == Then::kRemove) unlink(path.c_str());
   return Ok();

@@ -15,7 +15,7 @@ namespace falcon {
 class JournalWriter {
  public:
   // What becomes of the journal after a batch.
-  enum class Then : uint8_t { kStayOpen, kClose, kRemove };
+  enum class Then : uint8_t { kStayOpen, kSettle, kClose, kRemove };
 
   // `aside` outlives the writer.
   JournalWriter(std::string path, std::vector<DiskJournal::Disk> disks, Aside* aside);

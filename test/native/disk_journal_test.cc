@@ -1,8 +1,9 @@
 // The order of the journal's writes and fsyncs, and a failure of each. Recovery
 // from what they leave is in test/unit/disk-journal.test.ts; both use the
-// record of test/golden/disk-journal.hex.
+// records of test/golden/disk-journal-laps.hex.
 #include "pages/disk_journal.h"
 
+#include <fcntl.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
@@ -27,6 +28,7 @@ constexpr size_t kDiskBytes = 256 * kPageBytes;
 
 std::vector<std::string> calls;
 size_t failing_call = 0;  // from 1
+bool write_back_fails = false;
 
 bool Fails(const std::string& what, int fd) {
   const fs::path file = fs::read_symlink("/proc/self/fd/" + std::to_string(fd));
@@ -48,16 +50,18 @@ DiskBatch GoldenBatch() {
   return batch;
 }
 
-std::string GoldenHead(const std::string& name) {
-  const std::string text = Content("test/golden/" + name);
-  std::string record;
-  for (size_t at = text.find('\n') + 1; at + 1 < text.size(); at += 2)
-    record += static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
-  return record;
+std::string GoldenHead(int number) {
+  std::istringstream lines(Content("test/golden/disk-journal-laps.hex"));
+  std::string text;
+  for (int line = 0; line <= number; ++line) std::getline(lines, text);
+  std::string head(kPageBytes, 0);
+  for (size_t at = 0; at < text.size(); at += 2)
+    head[at / 2] = static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
+  return head;
 }
 
 std::string GoldenRecord() {
-  std::string record = GoldenHead("disk-journal.hex");
+  std::string record = GoldenHead(1);
   for (char fill = 1; fill <= 4; ++fill) record.append(kPageBytes, fill);
   return record;
 }
@@ -86,10 +90,10 @@ struct Host {
     return journal.Open(root + "/journal", {{root + "/a", bytes}, {root + "/b", bytes}});
   }
   std::string images() const { return Content(root + "/a") + Content(root + "/b"); }
-  bool has_record() const { return Content(root + "/journal") == GoldenRecord(); }
+  bool has_record() const { return Content(root + "/journal").starts_with("FLJ3"); }
 
   std::string root;
-  DiskJournal journal;
+  DiskJournal journal{7};
 };
 
 bool IsDiskFailure(const falcon::Status& status) {
@@ -97,8 +101,10 @@ bool IsDiskFailure(const falcon::Status& status) {
 }
 
 const std::vector<std::string> kCommitCalls = {
-    "write journal", "write journal", "fsync journal", "write a",       "write a",      "fsync a",
-    "write b",       "fsync b",       "write journal", "write journal", "fsync journal"};
+    "write journal", "write journal", "fsync journal", "write a",       "write a",
+    "write b",       "fsync a",       "fsync b",       "write journal", "fsync journal"};
+// Settling begins behind so many.
+constexpr size_t kBatchCalls = 6;
 // The first so many make the record durable.
 constexpr size_t kRecordCalls = 3;
 
@@ -109,6 +115,10 @@ extern "C" ssize_t pwrite(int fd, const void* bytes, size_t count, off_t at) {
   return Fails("write", fd) ? -1 : syscall(SYS_pwrite64, fd, bytes, count, at);
 }
 extern "C" int fdatasync(int fd) { return Fails("fsync", fd) ? -1 : 0; }
+extern "C" int sync_file_range(int /*fd*/, off64_t /*at*/, off64_t /*count*/, unsigned flags) {
+  errno = EIO;
+  return write_back_fails && (flags & SYNC_FILE_RANGE_WAIT_BEFORE) != 0 ? -1 : 0;
+}
 
 std::vector<std::byte> PageOf(int fill) { return {kPageBytes, static_cast<std::byte>(fill)}; }
 
@@ -117,6 +127,8 @@ TEST(each_step_is_durable_before_the_next_begins) {
   REQUIRE(host.Open().ok());
   CHECK(host.journal.Commit(GoldenBatch()).ok());
   CHECK(host.journal.Commit({}).ok());
+  CHECK(calls.size() == kBatchCalls);
+  CHECK(Content(host.root + "/journal") == GoldenRecord());
   CHECK(host.journal.Close().ok());
   CHECK(calls == kCommitCalls);
   CHECK(host.images() == ImagesAfter());
@@ -136,8 +148,8 @@ TEST(a_range_is_durable_in_the_record_before_it_is_zeroed) {
       images.replace(255 * kPageBytes, 2 * kPageBytes,
                      std::string(kPageBytes, 9) + std::string(kPageBytes, 0));
     CHECK(host.images() == images);
-    const std::string record = GoldenHead("disk-journal-ranges.hex") + std::string(kPageBytes, 9);
-    CHECK(Content(host.root + "/journal").starts_with(record) == cut);
+    CHECK(Content(host.root + "/journal") ==
+          GoldenRecord() + GoldenHead(2) + std::string(kPageBytes, 9));
   }
 }
 
@@ -232,7 +244,7 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     Host host;
     REQUIRE(host.Open().ok());
     failing_call = step;
-    const bool closing = step >= kCommitCalls.size() - 1;
+    const bool closing = step > kBatchCalls;
     CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())) != closing);
     CHECK(host.journal.durable() == (step > kRecordCalls ? 1 : 0));
     if (closing) CHECK(IsDiskFailure(host.journal.Close()));
@@ -241,7 +253,7 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     ++torn;
     CHECK(host.has_record());
   }
-  CHECK(torn == 3);
+  CHECK(torn == 2);
 }
 
 falcon::StandbyDisks StandbyWithEpoch(const Host& host, falcon::Aside* aside, uint64_t epoch) {
@@ -272,10 +284,11 @@ TEST(a_standby_survives_a_failure_at_any_step_and_writes_again_before_it_fsyncs_
     CHECK(host.images() == ImagesAfter());
     CHECK(!host.has_record());
     // The record, the images or the invalidation, each from its beginning.
-    const size_t closing = kCommitCalls.size() - 2;
-    const size_t from = step > closing ? closing : step > kRecordCalls ? kRecordCalls : 0;
+    const size_t invalidation = kCommitCalls.size() - 2;
+    const size_t from = step > invalidation ? invalidation : step > kRecordCalls ? kRecordCalls : 0;
+    const size_t again = step + (from == 0 ? 2 : 0);  // a failed record is invalidated first
     CHECK(
-        std::ranges::equal(std::span(calls).subspan(step), std::span(kCommitCalls).subspan(from)));
+        std::ranges::equal(std::span(calls).subspan(again), std::span(kCommitCalls).subspan(from)));
   }
 }
 
@@ -309,15 +322,42 @@ TEST(a_batch_without_a_flush_is_written_once_and_no_older_record_can_undo_it) {
     return calls;
   };
   using Calls = std::vector<std::string>;
-  const Calls journaled{"write journal", "write journal", "fsync journal",
-                        "write a",       "fsync a",       "write journal"};
-  const Calls after_a_record{"write journal", "fsync journal", "write a", "fsync a"};
+  const Calls journaled{"write journal", "write journal", "fsync journal", "write a"};
+  const Calls in_place{"write a", "fsync a"};
   CHECK(disks.Poll(false, true, 1).ok());
-  CHECK(write_batch(0) == after_a_record);
-  CHECK((write_batch(0) == Calls{"write a", "fsync a"}));
+  CHECK((write_batch(0) ==
+         Calls{"fsync a", "fsync b", "write journal", "fsync journal", "write a", "fsync a"}));
+  CHECK(write_batch(0) == in_place);
   CHECK(write_batch(6) == journaled);
-  CHECK(write_batch(0) == after_a_record);
+  CHECK(write_batch(7) == journaled);
+  CHECK(
+      (write_batch(0) == Calls{"fsync a", "write journal", "fsync journal", "write a", "fsync a"}));
   CHECK(host.images()[3 * kPageBytes] == 7);
+}
+
+TEST(a_failed_write_back_is_noticed_before_the_lap_ends) {
+  Host host;
+  REQUIRE(host.Open().ok());
+  DiskBatch batch = GoldenBatch();
+  write_back_fails = true;
+  CHECK(host.journal.Commit(batch).ok());
+  batch.began = falcon::kSecond / 4;
+  CHECK(IsDiskFailure(host.journal.Commit(batch)));
+  write_back_fails = false;
+  calls.clear();
+  CHECK(host.journal.Commit(batch).ok());
+  CHECK(std::ranges::count(calls, "write b") == 2);
+}
+
+TEST(an_idle_standby_empties_its_journal_once) {
+  Host host;
+  falcon::Aside aside{false};
+  falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 5);
+  for (falcon::Nanoseconds seconds = 0; seconds < 10; ++seconds) {
+    CHECK(disks.Poll(false, true, 1 + seconds * falcon::kSecond).ok());
+    CHECK(host.has_record() == (seconds < 3));
+  }
+  CHECK(calls == kCommitCalls);
 }
 
 TEST(a_flush_waits_until_a_batch_without_a_record_is_in_the_images) {

@@ -91,6 +91,7 @@ TEST(the_journal_records_pages_and_ranges_in_the_file_of_their_disk) {
   batch.zeroed = {{2 * kMiBPages - 1, 2}};
   batch.began = kSecond;
   CHECK(journal.Commit(batch).ok());
+  CHECK(journal.Settle().ok());
   CHECK((of_small.Slot(0) == 0 && of_small.Slot(1) == 61001));
   CHECK((of_large.Slot(0) == 61001 && of_large.Slot(1) == 0 && of_large.Slot(4) == 61001));
   unlink(path.c_str());

@@ -103,6 +103,26 @@ void t.test('zero ranges are replayed before the pages, across disks', async (t)
   );
 });
 
+void t.test("a lap's records are replayed in order, up to one that is cut or of another lap", async (t) => {
+  const text = fs.readFileSync(join(repositoryRoot, 'test/golden/disk-journal-laps.hex'), 'utf8');
+  const [, ...heads] = text.split('\n').map((line) => Buffer.concat([Buffer.from(line, 'hex')], pageBytes));
+  const first = Buffer.concat([heads[0]!, record.subarray(-pages.length * pageBytes)]);
+  const [second, stale] = [1, 2].map((at) => Buffer.concat([heads[at]!, Buffer.alloc(pageBytes, 9)]));
+  for (const [following, expected] of [
+    [second!, [4, 2, 9, 0]],
+    [second!.subarray(0, -512), [4, 2, 3, 1]],
+    [Buffer.concat([stale!, second!]), [4, 2, 3, 1]],
+  ] as const) {
+    const host = await cutHost(t, Buffer.concat([first, following]), 1);
+    t.equal(host.start().note.content, 'whole');
+    const images = Buffer.concat(['a', 'b'].map((name) => fs.readFileSync(host.file(name))));
+    t.strictSame(
+      [2, 3, 255, 256].map((page) => images[page * pageBytes]),
+      expected,
+    );
+  }
+});
+
 for (let written = 0; written <= pages.length; written++) {
   void t.test(`a batch that was cut after ${written} pages is completed`, async (t) => {
     const host = await cutHost(
@@ -137,6 +157,13 @@ void t.test('an image that the operator replaced is not written', async (t) => {
   fs.copyFileSync(host.file('a'), host.file('restored'));
   fs.renameSync(host.file('restored'), host.file('a'));
   t.same([host.start().note.content, host.holds(1), fs.existsSync(host.journal)], ['outdated', true, false]);
+});
+
+void t.test('images that were edited before the replay count as inconsistent', async (t) => {
+  const host = await cutHost(t, record, 1);
+  const longAgo = new Date(Date.now() - 3_600_000);
+  fs.utimesSync(host.file('disks.json'), longAgo, longAgo);
+  t.same([host.start().note.content, host.holds(1)], ['partial', true]);
 });
 
 void t.test('the record of a failed batch is never replayed over later writes', async (t) => {

@@ -11,6 +11,8 @@ using Then = JournalWriter::Then;
 
 // Unless it is urgent. A failover writes what has gathered, and a power cut loses it.
 constexpr Nanoseconds kBatchAge = 250 * kMillisecond;
+// An empty journal shortens a failover, and lets commands read the images after a crash.
+constexpr Nanoseconds kJournalAge = 3 * kSecond;
 constexpr Nanoseconds kFirstPageTimeMost = 200 * kMicrosecond;
 
 }  // namespace
@@ -108,13 +110,18 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (closed_) return Ok();
   const bool due = batch_ != nullptr && (urgent || full() || batch_->pages.size() >= window() / 2 ||
                                          now - batch_since_ >= kBatchAge);
-  if (!due && !closing) return Ok();
+  if (!due && !closing) {
+    if (batch_ == nullptr && now - written_since_ >= kJournalAge &&
+        std::exchange(journaled_, false))
+      writer_->Start(nullptr, Then::kSettle);
+    return Ok();
+  }
   closing_ = closing;
   opened_ = true;
   places_.clear();
   writing_ = std::exchange(gathering_, 0);
   if (batch_ != nullptr) {
-    batch_->atomic = writing_ != 0;
+    journaled_ = batch_->atomic = writing_ != 0;
     batch_->began = now;
     writing_since_ = batch_since_;
     ++batches_;

@@ -78,6 +78,7 @@ class StandbyDisks {
   uint64_t syncs_ = 0;
   Nanoseconds moved_at_ = 0, waited_ = 0;
   bool opened_ = false;
+  bool journaled_ = false;  // the last batch, and the journal is not settled
   bool closing_ = false;
   bool closed_;
 };

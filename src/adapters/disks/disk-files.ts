@@ -180,12 +180,15 @@ export class DiskNoteFile implements DiskNotes {
         { act: 'revoke-disks', reason: { cause: 'images-changed', change: loss } },
         recordDisruption,
       );
-    const found = lost ? 'empty' : swapped ? 'outdated' : note.content;
+    const firstDisk = disks.find(({ name }) => name === names[0]);
+    const pending = note.content === 'whole' && firstDisk !== undefined ? readJournal(firstDisk) : null;
+    // The replay would write over the edit, and without it the images lack some of the journal's pages.
+    const isTorn = pending !== null && change === 'edited';
+    const found = lost ? 'empty' : isTorn ? 'partial' : swapped ? 'outdated' : note.content;
     this.blank = found === 'outdated' && !isOnlyHost && areBlank(disks);
     this.current = { ...note, content: this.blank ? 'empty' : found };
     const whole = this.current.content === 'whole';
-    const firstDisk = disks.find(({ name }) => name === names[0]);
-    const journal = whole && same && firstDisk !== undefined ? readJournal(firstDisk) : null;
+    const journal = whole && same ? pending : null;
     this.crashRecord = new CrashRecordFile(directory, disks, writes);
     if (whole && same && crashedRun !== undefined && names.join() === this.names.join())
       this.crashRecord.recover(crashedRun, { untilMs, orphan }, journal ?? []);

@@ -10,8 +10,12 @@ import { forceFile } from '../../lib/forced-file.js';
 import { openFile } from '../../lib/open-file.js';
 import { crc32c } from '../../wire/crc32c.js';
 
-const magic = 0x314a4c46;
-const magicWithRanges = 0x324a4c46;
+/** By magic. Releases up to 0.4.0 wrote a single record without a lap, and the first kind also without ranges. */
+const layouts = new Map([
+  [0x314a4c46, { hasRanges: false, hasLap: false }],
+  [0x324a4c46, { hasRanges: true, hasLap: false }],
+  [0x334a4c46, { hasRanges: true, hasLap: true }],
+]);
 const zerosBytes = 1024 * 1024;
 const checkedFrom = 8;
 const headerBytes = 16;
@@ -22,7 +26,7 @@ export type PageWrite = { readonly offset: number } & (
   { readonly content: Uint8Array } | { readonly zeros: number }
 );
 
-/** The writes of one batch in their order, for each disk that the VM had then. Those to the UEFI variables may follow. */
+/** The writes of all batches in their order, for each disk that the VM had then. Those to the UEFI variables may follow. */
 export type JournalRecord = readonly (readonly PageWrite[])[];
 
 /** null: no complete record, so the images hold no part of an atomic batch. Errors: DISK_FAILED. */
@@ -93,14 +97,29 @@ function journalOf({ beside }: DiskPlace): string {
 }
 
 function decode(bytes: Buffer): JournalRecord | null {
-  if (bytes.length < headerBytes || ![magic, magicWithRanges].includes(bytes.readUInt32LE(0))) return null;
+  const first = decodeBatch(bytes);
+  if (first === null) return null;
+  const batches = [first.writes];
+  for (let at = first.bytes; first.lap !== null;) {
+    const next = decodeBatch(bytes.subarray(at));
+    if (next?.lap !== first.lap) break;
+    batches.push(next.writes);
+    at += next.bytes;
+  }
+  return first.writes.map((_, disk) => batches.flatMap((writes) => writes[disk]!));
+}
+
+function decodeBatch(bytes: Buffer): { writes: JournalRecord; lap: bigint | null; bytes: number } | null {
+  const layout = bytes.length < headerBytes ? undefined : layouts.get(bytes.readUInt32LE(0));
+  if (layout === undefined) return null;
+  const { hasRanges, hasLap } = layout;
   const [disks, pages] = [bytes.readUInt32LE(8), bytes.readUInt32LE(12)];
   const word = (index: number): number => Number(bytes.readBigUInt64LE(headerBytes + index * wordBytes));
-  const hasRanges = bytes.readUInt32LE(0) === magicWithRanges;
   const rangesAt = disks + pages + Number(hasRanges);
   if (headerBytes + rangesAt * wordBytes > bytes.length) return null;
   const ranges = hasRanges ? word(rangesAt - 1) : 0;
-  const contentsAt = headerBytes + (rangesAt + 2 * ranges) * wordBytes;
+  const lapAt = headerBytes + (rangesAt + 2 * ranges) * wordBytes;
+  const contentsAt = hasLap ? Math.ceil((lapAt + wordBytes) / pageBytes) * pageBytes : lapAt;
   const end = contentsAt + pages * pageBytes;
   if (end > bytes.length || crc32c(bytes.subarray(checkedFrom, end)) !== bytes.readUInt32LE(4)) return null;
   const record = Array.from({ length: disks }, (): PageWrite[] => []);
@@ -118,7 +137,7 @@ function decode(bytes: Buffer): JournalRecord | null {
     const at = contentsAt + index * pageBytes;
     record[disk]!.push({ offset: page * pageBytes, content: bytes.subarray(at, at + pageBytes) });
   }
-  return record;
+  return { writes: record, lap: hasLap ? bytes.readBigUInt64LE(lapAt) : null, bytes: end };
 }
 
 function withFile<T>(path: string, flags: 'r' | 'r+', work: (file: number) => T): T {

@@ -75,8 +75,10 @@ export class LocalReplica {
     const { place, node, stopped } = reading;
     const host = place.host(node);
     const noted = stopped ? await host.disks() : null;
-    if (noted !== null && noted.content !== 'whole')
-      throw new FalconError('BACKUP_REFUSED', `the disks of ${node} are ${noted.content}`);
+    if (noted !== null && noted.content !== 'whole') {
+      const advice = noted.content === 'partial' ? '; if its replica has crashed, start it once' : '';
+      throw new FalconError('BACKUP_REFUSED', `the disks of ${node} are ${noted.content}${advice}`);
+    }
     const hasDaemon = noted?.running ?? true;
     const isLocal = nodeNamed(place.config, node).ssh === null;
     const { directory } = isLocal ? place : openPlace(join(hostedClusters, place.config.cluster));

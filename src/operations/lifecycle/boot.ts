@@ -92,7 +92,8 @@ function diskLines(from: string | null, rows: readonly StatusRow[]): string[] {
   return answered(rows).flatMap(({ node, disks }) => {
     if (disks === null || (from !== null && node !== from)) return [];
     const { content, levelAt } = disks;
-    if (content === 'partial') return [`The disks of ${node} are inconsistent: a resync was in progress.`];
+    if (content === 'partial')
+      return [`The disks of ${node} are inconsistent: a resync or a journal is incomplete.`];
     if (content === 'empty') return [`The disks of ${node} are empty.`];
     if (content === 'outdated')
       return [`The disks of ${node} are consistent but outdated. What was written since is lost.`];
