@@ -6,7 +6,7 @@ import t, { type Test } from 'tap';
 import { temporaryDirectory } from '../support/directory.js';
 import { buildPeer, cannotRun, makeLab } from './lab.js';
 import { until } from './lines.js';
-import { Stream } from './stream.js';
+import { occasions, Stream } from './stream.js';
 import { onWire, type Segment } from './tcp-frames.js';
 import { noOffload, VirtioNet } from './virtio-net.js';
 
@@ -123,6 +123,25 @@ void t.test('a checkpoint has the frames of a batch', { skip }, async (t) => {
     t.equal(stream.get('egressTail'), (await peer.state('egress')).tail);
   }
   t.ok(delays().length > 0);
+});
+
+void t.test('with an offer, output gets one checkpoint and one doorbell', { skip }, async (t) => {
+  const { stream, peer, machine, ask, answer } = await start(t);
+  await machine.execute('falcon-dirty-start', { disks: [] });
+  await stream.number(1);
+  stream.set('offer', occasions.flush);
+  await answer(1);
+  stream.set('offer', occasions.output);
+  await ask(2);
+  t.equal(stream.get('requested'), 0, 'not for another occasion, for input, or for earlier output');
+  await peer.rings();
+  await peer.arm('egress', 'consumer');
+  t.equal((await stream.offer(occasions.output, () => answer(2))).status, 'taken');
+  t.equal(stream.get('egressTail'), (await peer.state('egress')).tail);
+  await machine.execute('query-status');
+  t.equal(await peer.rings(), 1);
+  await answer(3);
+  t.strictSame([stream.get('offer'), stream.get('requested')], [0, 1]);
 });
 
 void t.test('a stop loses no frame of a batch', { skip }, async (t) => {

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { closeSync, openSync, truncateSync, writeFileSync, writeSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, truncateSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t, { type Test } from 'tap';
@@ -14,7 +14,7 @@ import { auditResult, startAudit } from './audit.js';
 import { buildPeer, cannotRun, makeLab, qemuBinary, RING_BYTES } from './lab.js';
 import { pause, until } from './lines.js';
 import { parseState } from './state-file.js';
-import { type Checkpoint, type Field, FOREVER_US, Stream } from './stream.js';
+import { type Checkpoint, type Field, FOREVER_US, occasions, Stream } from './stream.js';
 import { PAGE_BYTES, RAM_MIB, Tiny, type TinyOptions, whyNoKvm } from './tiny.js';
 import { VirtioDevice } from './virtio-device.js';
 
@@ -302,6 +302,66 @@ void t.test('a checkpoint tells whether the guest has flushed or written through
   t.ok(await flushes(() => machine.qtestCommand('outb 0x1f7 0xef')), 'the write cache is turned off');
   t.ok(await flushes(write));
 });
+
+void t.test(
+  'a checkpoint has a flush in flight, and the guest that loads it repeats it',
+  { skip },
+  async (t) => {
+    const [slot, writeCache, flushType, [headerAt, statusAt]] = [9, 1 << 9, 4, [2 * mebibyte, 3 * mebibyte]];
+    const stream = await Stream.start(t, peer, 2048);
+    const directory = temporaryDirectory(t);
+    const [filename, path, ram] = [join(directory, 'disk'), join(directory, 'state'), join(directory, 'ram')];
+    writeFileSync(filename, Buffer.alloc(mebibyte));
+    const file = { driver: 'blkdebug', image: { driver: 'file', filename } };
+    const machine = await makeLab(t).startMachine(`tap,id=n0,${stream.tap}`, [
+      ...['-object', `memory-backend-file,id=ram,size=64M,share=on,mem-path=${ram}`],
+      ...['-machine', 'memory-backend=ram'],
+      ...['-blockdev', JSON.stringify({ driver: 'raw', 'node-name': 'disk', file })],
+      ...['-device', `virtio-blk-pci,id=blk,addr=${slot},drive=disk`],
+    ]);
+    const debug = (command: string): Promise<unknown> =>
+      machine.execute('human-monitor-command', { 'command-line': `qemu-io -d ${DEVICE} "${command}"` });
+    const disk = new VirtioDevice(machine, slot);
+    await disk.open(writeCache, 1);
+    await disk.write(headerAt, Buffer.concat([Buffer.of(flushType)], 16));
+    const beginFlush = async (): Promise<void> => {
+      await debug('break flush_to_os held');
+      await disk.post(0, [
+        { address: headerAt, bytes: 16 },
+        { address: statusAt, bytes: 1, deviceWrites: true },
+      ]);
+    };
+    await machine.execute('falcon-dirty-start', { disks: ['disk'] });
+    await stream.number(1);
+    await stream.take();
+
+    await beginFlush();
+    await pause(1500);
+    await stream.request();
+    await pause(100);
+    t.notOk(stream.answered, 'a flush that hangs holds up the checkpoint');
+    await debug('resume held');
+    await stream.answer();
+
+    t.equal((await stream.offer(occasions.flush, beginFlush)).status, 'taken');
+    t.strictSame([await disk.used(0), stream.get('flushing'), stream.get('unflushed')], [1, 1, 0]);
+    writeFileSync(path, stream.devices);
+    const memory = readFileSync(ram);
+    await debug('resume held');
+    await stream.take({ waitUs: 20_000 });
+    await machine.execute('stop');
+    t.strictSame([await disk.used(0), stream.get('unflushed')], [2, 1]);
+
+    writeFileSync(ram, memory, { flag: 'r+' });
+    for (const command of ['falcon-load-state', 'falcon-test-state', 'falcon-load-state'])
+      await machine.execute(command, { path });
+    t.ok(readFileSync(ram).equals(memory), 'loads write no memory');
+    await machine.execute('cont');
+    await until('the flush completes', async () => (await disk.used(0)) > 1);
+    await machine.execute('stop');
+    t.equal(await disk.used(0), 2, 'once');
+  },
+);
 
 void t.test('held disks start no write while checkpoints go on, and lose none', { skip }, async (t) => {
   const [slot, writeCache, headerBytes, sectorsApart] = [9, 1 << 9, 16, 16];

@@ -41,9 +41,14 @@ const fields = {
   egressTail: [176, 8],
   pressure: [184, 8],
   unflushed: [192, 8],
+  flushing: [208, 8],
+  offer: [256, 8],
+  directMac: [264, 8],
 } as const;
 export type Field = keyof typeof fields;
 export const offsetOf = (field: Field): number => CHECKPOINT_AT + fields[field][0];
+
+export const occasions = { output: 1, flush: 2 } as const;
 
 const statuses = ['taken', 'not running', 'too large', 'failed'] as const;
 
@@ -123,6 +128,16 @@ export class Stream {
     this.set('allDevices', Number(allDevices));
     this.set('keepWritable', Number(keepWritable));
     await this.peer.increment(offsetOf('requested'));
+  }
+
+  /** The checkpoint that QEMU takes by itself after `act`. */
+  async offer(occasion: number, act: () => Promise<unknown>): Promise<Checkpoint> {
+    const before = this.get('completed');
+    this.set('waitUs', 0);
+    this.set('offer', occasion);
+    await act();
+    await until('QEMU accepts the offer', async () => this.get('completed') === before + 1, ANSWER_MS);
+    return this.answer();
   }
 
   get answered(): boolean {

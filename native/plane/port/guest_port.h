@@ -122,6 +122,8 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] Op delivered_op() const { return delivered_op_; }
   // How many frames the guest has been given that are in no log.
   [[nodiscard]] uint64_t unlogged_frames() const { return unlogged_frames_; }
+  // No log orders the guest's frames, and no flow translates them.
+  [[nodiscard]] bool IsTransparent() const { return BypassesLog() && flows_->IsEmpty(); }
   // Grows with the traffic that the log does not show.
   [[nodiscard]] uint64_t unlogged_traffic() const {
     return BypassesLog() && !input_held_ ? unlogged_frames_ + frames_out_ : 0;

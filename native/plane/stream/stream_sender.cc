@@ -58,7 +58,10 @@ StreamSender::StreamSender(const StreamParts& parts)
     feeds_.emplace_back(parts, static_cast<PeerId>(peer), &limit_);
 }
 
-void StreamSender::Admit(CheckpointReader* reader) { readers_.push_back({reader}); }
+void StreamSender::Admit(CheckpointReader* reader) {
+  Withdraw();
+  readers_.push_back({reader});
+}
 
 void StreamSender::Ask(CheckpointReader* reader, bool at_sync) {
   const auto admitted = std::ranges::find(readers_, reader, &Reader::reader);
@@ -195,7 +198,12 @@ void StreamSender::Forget(const Status& why) {
   synced_branch_ = 0;
 }
 
+void StreamSender::Withdraw() {
+  if (channel().Withdraw() && requested_at_ == 0) requested_at_ = offered_at_;
+}
+
 int StreamSender::TakeAnswer(Nanoseconds now) {
+  Withdraw();
   const Replication& replication = *parts_.replication;
   const bool serves = replication.leading() && parts_.port->running();
   if (!serves) flushed_at_ = now;
@@ -205,6 +213,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   // A guest that a session pauses owes nothing.
   if (!channel().outstanding() && (!streaming() || parts_.port->held_op() != 0)) requested_at_ = 0;
   if (!channel().Answered()) return 0;
+  const bool was_flushing = taken_.flushing;
   channel().Take(&taken_);
   if (taken_.status == FALCON_CHECKPOINT_NOT_RUNNING) {
     MoveReaders(Reader::State::kRequested, Reader::State::kAsking);
@@ -212,7 +221,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
     return 1;
   }
   const Nanoseconds requested_at = std::exchange(requested_at_, 0);
-  if (!taken_.unflushed) flushed_at_ = now;
+  if (!taken_.unflushed || was_flushing) flushed_at_ = now;
   const EpochLoad load = NotePages(now);
   if (!serves) return 1;
   Status status = StatusOf(taken_, zeroed_.size(), parts_.history->shape());
@@ -256,6 +265,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds requested_at,
   head_.assign(sizeof header_, {});
   const bool whole = has_newcomer || HasReader(Reader::State::kRequested);
   if (Status s = port.CaptureEpoch(taken_, whole, &head_, now); !s.ok()) return s;
+  NoteOutput(load.began);
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
   if (anchor) anchored_at_ = now;
@@ -470,18 +480,33 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
     return;
   if (port.held_op() != 0 && std::ranges::none_of(readers_, &Reader::at_sync)) return;
   if (!readers_.empty()) return Request(0, now);
-  if (!HasRoom() || (output_since_ == 0 && !BoundReached(now))) return;
+  if (!HasRoom()) return;
+  if (output_since_ == 0 && !BoundReached(now)) return Offer(now);
   Request(channel().under_pressure() ? 0 : wait, now);
 }
 
 void StreamSender::Request(Nanoseconds wait, Nanoseconds now) {
   MoveReaders(Reader::State::kAsking, Reader::State::kRequested);
   if (requested_at_ == 0) requested_at_ = now;
+  channel().Request(Prepare(wait));
+}
+
+// A checkpoint at the beginning of a flush lets the backups fsync while this host does.
+void StreamSender::Offer(Nanoseconds now) {
+  uint64_t occasions = 0;
+  if (ClientsWait(now) && parts_.port->IsTransparent()) occasions |= FALCON_OFFER_OUTPUT;
+  if (parts_.replication->forces() && Fed(false) != 0) occasions |= FALCON_OFFER_FLUSH;
+  if (occasions == 0) return;
+  offered_at_ = now;
+  channel().Offer(occasions, Prepare(wait_.After(now - taken_at_)));
+}
+
+CheckpointRequest StreamSender::Prepare(Nanoseconds wait) {
   requested_input_ = input_;
   requested_all_ = newcomer_ || !devices_.known();
   // A reader counts the pages that stay writable as changes, so only a stream gains from them.
   const bool keep_writable = protection_.keeps_writable() && readers_.empty() && Fed(false) != 0;
-  channel().Request(wait, requested_all_, keep_writable);
+  return {wait, requested_all_, keep_writable};
 }
 
 Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {

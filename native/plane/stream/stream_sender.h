@@ -85,6 +85,10 @@ class StreamSender {
   void ReadPages(Nanoseconds now);
   void FinishEpoch(Nanoseconds now);
   void Request(Nanoseconds wait, Nanoseconds now);
+  // An offer stands from the end of RequestIfDue to the next TakeAnswer or Admit.
+  void Offer(Nanoseconds now);
+  void Withdraw();
+  CheckpointRequest Prepare(Nanoseconds wait);
   // Whether the guest waits for this backup, which is then never too far behind.
   [[nodiscard]] bool Throttles(const StreamFeed& feed) const;
   [[nodiscard]] bool HasRoom() const;
@@ -145,6 +149,7 @@ class StreamSender {
   Nanoseconds holds_disks_until_ = 0;
   Nanoseconds retry_at_ = 0;
   Nanoseconds requested_at_ = 0;  // first, of the checkpoint that QEMU owes; 0: it owes none
+  Nanoseconds offered_at_ = 0;
   Nanoseconds anchored_at_ = 0;
   Nanoseconds flushed_at_ = 0;  // the last epoch with a flush, or when the guest began to serve
   OutputWait wait_;

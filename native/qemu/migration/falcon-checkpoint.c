@@ -7,10 +7,11 @@
  *
  * net/falcon-checkpoint-layout.h is the contract with falcond.
  *
- * A checkpoint is taken between two iterations of the main loop, when no disk
- * request is in flight and the vCPUs sleep.  Nothing else can then change the
- * machine, so its run state stays as it is and no device is stopped.  The pause
- * polls no event loop: no command runs and no frame moves inside it.
+ * A checkpoint is taken between two iterations of the main loop, when the vCPUs
+ * sleep and no disk request is in flight but those of falcon-flush.c.  Nothing
+ * else can then change the machine, so its run state stays as it is and no
+ * device is stopped.  The pause polls no event loop: no command runs and no
+ * frame moves inside it.
  * falcon-kvm-checkpoint.c has the exception, vCPUs that rest inside KVM.
  */
 
@@ -35,6 +36,9 @@
 #define KVM_IDLE_POLL_MIN_NS (50 * SCALE_US)
 #define KVM_IDLE_POLL_MAX_NS SCALE_MS
 
+/* A quicker flush gains less than its checkpoint costs. */
+#define SLOW_FLUSH_PAUSES 8
+
 /* Shares of the budget. */
 #define STALL_DIVISOR 2
 #define PRESSURE_DIVISOR 8
@@ -55,6 +59,7 @@ static struct {
     bool writes_back;           /* a disk takes no more until it has flushed */
     int64_t look_at;            /* for pressure; 0 while the guest is idle */
     uint64_t last_pages;        /* of the last epoch */
+    int64_t last_pause_ns;
     bool keeps_writable;        /* its pages of the RAM are still dirty */
     uint64_t requested;
     bool waiting;               /* that request is not answered yet */
@@ -211,8 +216,10 @@ static int64_t save_devices(Error **errp)
     int64_t pages;
 
     falcon_clock_before_save();
+    stream.shared->flushing = falcon_flushes_before_save();
     pages = falcon_nics_before_save(errp) ? falcon_delta_save(all, errp) : -1;
     falcon_nics_after_save();
+    falcon_flushes_after_save();
     falcon_clock_after_save();
     return pages;
 }
@@ -263,6 +270,7 @@ static uint32_t stage(Error **errp)
     stream.shared->pages = pages + device_pages;
     stream.shared->unflushed = !falcon_disks_take_flushed();
     falcon_publish_ring_positions();
+    falcon_flushes_reported();
     falcon_epoch_end(keep_writable);
     stream.keeps_writable = keep_writable;
     stream.last_pages = pages;
@@ -313,7 +321,7 @@ static void answer(uint32_t status, int64_t pause_ns)
         stream.shared->pages = 0;
     }
     stream.shared->status = status;
-    stream.shared->pause_ns = pause_ns;
+    stream.shared->pause_ns = stream.last_pause_ns = pause_ns;
     qatomic_store_release(&stream.shared->completed, stream.requested);
     falcon_ring_for_checkpoint();
     stop_waiting();
@@ -395,6 +403,22 @@ static void serve_request(void)
     } else {
         wait_for_idle(now);
     }
+}
+
+bool falcon_checkpoint_accept_offer(bool has_output)
+{
+    uint64_t offer = stream.conn ? qatomic_read(&stream.shared->offer) : 0;
+    bool has_occasion =
+        ((offer & FALCON_OFFER_OUTPUT) && has_output) ||
+        ((offer & FALCON_OFFER_FLUSH) &&
+         falcon_flush_has_begun(SLOW_FLUSH_PAUSES * stream.last_pause_ns));
+
+    if (!has_occasion || !runstate_is_running() ||
+        qatomic_cmpxchg(&stream.shared->offer, offer, 0) != offer) {
+        return false;
+    }
+    qatomic_set(&stream.shared->requested, stream.requested + 1);
+    return true;
 }
 
 void falcon_checkpoint_poll(uint32_t *timeout_ms)

@@ -20,6 +20,9 @@
 void falcon_checkpoint_attach(const FalconConnection *conn);
 void falcon_checkpoint_detach(void);
 
+/* Before the poll.  Returns true if that will find a new request. */
+bool falcon_checkpoint_accept_offer(bool has_output);
+
 /* Between two iterations of the main loop; may shorten the next one's wait. */
 void falcon_checkpoint_poll(uint32_t *timeout_ms);
 
@@ -116,6 +119,16 @@ void falcon_writeback_free(FalconWriteback *wb);
 void falcon_writeback_note(FalconWriteback *wb, int64_t offset, int64_t bytes);
 /* Begin a flush if one is due.  Returns true if new requests are to wait. */
 bool falcon_writeback_poll(FalconWriteback *wb);
+
+/* falcon-flush.c */
+
+/* One is in flight that no checkpoint has, and is likely to outlast @ns. */
+bool falcon_flush_has_begun(int64_t ns);
+void falcon_flushes_reported(void);
+
+/* Around a save.  Returns true if a flush is in flight. */
+bool falcon_flushes_before_save(void);
+void falcon_flushes_after_save(void);
 
 /* falcon-intent.c */
 

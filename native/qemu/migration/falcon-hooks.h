@@ -10,6 +10,7 @@
 #define MIGRATION_FALCON_HOOKS_H
 
 struct BlockDriverState;
+struct VirtIOBlockReq;
 struct VirtIODevice;
 struct VMStateField;
 
@@ -107,7 +108,12 @@ void kvm_dirty_ring_collect(void);
 /* Copy the next @entries of a ring, which are filled, into the dirty log. */
 void kvm_dirty_ring_peek(CPUState *cpu, uint32_t entries);
 
-/* Whether a device waits for a request to complete (block/block-backend.c). */
+/* As blk_aio_flush(), and a checkpoint need not wait for it (falcon-flush.c). */
+void falcon_virtio_flush(struct VirtIOBlockReq *req,
+                         void (*complete)(void *req, int ret));
+unsigned int falcon_repeatable_flushes(BlockBackend *blk);
+
+/* Whether a device waits for any other request (block/block-backend.c). */
 bool blk_devices_busy(void);
 
 /* The descriptor of a file or host_device node, or -1 (block/file-posix.c). */

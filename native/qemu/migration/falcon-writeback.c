@@ -5,7 +5,7 @@
  *
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
- * A checkpoint waits for a flush in flight, and so does all output.  So a disk is
+ * A checkpoint may wait for a flush, and all output with it.  So a disk is
  * flushed in the background whenever it has as much to write as takes FLUSH_MS.
  * If that much has gathered again before the flush ends, new requests wait in
  * the guest's queues, where they hold up no checkpoint.

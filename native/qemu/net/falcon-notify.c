@@ -64,6 +64,18 @@ void falcon_end_bursts(void)
     }
 }
 
+static bool falcon_has_new_output(void)
+{
+    FalconPort *port;
+
+    QLIST_FOREACH(port, &falcon_ports, next) {
+        if (port->egress.wake) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void falcon_main_loop_poll(Notifier *notifier, void *data)
 {
     MainLoopPoll *poll = data;
@@ -73,7 +85,10 @@ static void falcon_main_loop_poll(Notifier *notifier, void *data)
         if (falcon_has_batch() && falcon_vcpus_idle()) {
             falcon_end_batches();
         }
-        falcon_end_bursts();
+        /* Then falcond wakes once, for the output and its checkpoint. */
+        if (!falcon_checkpoint_accept_offer(falcon_has_new_output())) {
+            falcon_end_bursts();
+        }
         falcon_checkpoint_poll(&poll->timeout);
         /* That may have had the NICs send. */
         falcon_end_bursts();
@@ -117,6 +132,8 @@ void falcon_ring_for_checkpoint(void)
     FalconPort *port;
 
     QLIST_FOREACH(port, &falcon_ports, next) {
+        /* falcond looks at all rings when it wakes. */
+        port->egress.wake = NULL;
         if (port->conn.staging.capacity) {
             falcon_ring_doorbell(port);
         }

@@ -48,6 +48,7 @@ class FlowEngine final : public FlowTable {
     return options.max_flows + options.max_half_open + options.max_half_open / 4;
   }
 
+  [[nodiscard]] bool IsEmpty() const override { return index_.size() == 0; }
   void Inherit(std::span<std::byte> record, Nanoseconds now) override;
   Admission Admit(Frame frame, std::span<std::byte> normalised, size_t* length,
                   Nanoseconds now) override;

@@ -189,6 +189,8 @@ class FlowTable {
   // Says again, through Said, what clients have not acknowledged: somebody else listens now.
   virtual void RepeatMarks() = 0;
   [[nodiscard]] virtual size_t slots() const = 0;
+  // No connection has a flow, so all segments pass unchanged.
+  [[nodiscard]] virtual bool IsEmpty() const = 0;
 
   virtual void SetRole(FlowRole role) = 0;
   // The gate of this new primary has just opened: sends retained, unacknowledged output of every

@@ -25,7 +25,7 @@ void Store(uint64_t& word, uint64_t value) {
 void CheckpointChannel::Attach(const VmRings* rings) {
   rings_ = rings;
   requested_ = 0;
-  outstanding_ = large_frames_ = holds_disks_ = false;
+  outstanding_ = offered_ = large_frames_ = holds_disks_ = false;
 }
 
 bool CheckpointChannel::supported() const {
@@ -64,20 +64,38 @@ void CheckpointChannel::EndWait() {
     RingDoorbell(rings_->to_guest_fd());
 }
 
-void CheckpointChannel::Request(Nanoseconds wait, bool all_devices, bool keep_writable) {
-  FALCON_CHECK(!outstanding_);
+void CheckpointChannel::FillIn(const CheckpointRequest& request) {
+  FALCON_CHECK(!outstanding_ && !offered_);
   FalconCheckpoint& shared = *rings_->checkpoint();
-  shared.wait_us = static_cast<uint32_t>(wait / kMicrosecond);
-  shared.all_devices = all_devices ? 1 : 0;
+  shared.wait_us = static_cast<uint32_t>(request.wait / kMicrosecond);
+  shared.all_devices = request.all_devices ? 1 : 0;
   shared.zero_ranges = 1;
-  shared.keep_writable = keep_writable ? 1 : 0;
-  Store(shared.requested, ++requested_);
+  shared.keep_writable = request.keep_writable ? 1 : 0;
+}
+
+void CheckpointChannel::Request(const CheckpointRequest& request) {
+  FillIn(request);
+  Store(rings_->checkpoint()->requested, ++requested_);
   outstanding_ = true;
   RingDoorbell(rings_->to_guest_fd());
 }
 
+void CheckpointChannel::Offer(uint64_t occasions, const CheckpointRequest& request) {
+  FillIn(request);
+  Store(rings_->checkpoint()->offer, occasions);
+  offered_ = true;
+}
+
+bool CheckpointChannel::Withdraw() {
+  if (!std::exchange(offered_, false)) return false;
+  outstanding_ = std::atomic_ref(rings_->checkpoint()->offer).exchange(0) == 0;
+  if (outstanding_) ++requested_;
+  return outstanding_;
+}
+
 bool CheckpointChannel::Answered() const {
-  return outstanding_ && Load(rings_->checkpoint()->completed) == requested_;
+  if (!outstanding_ && !offered_) return false;
+  return Load(rings_->checkpoint()->completed) == requested_ + (offered_ ? 1 : 0);
 }
 
 void CheckpointChannel::Take(Checkpoint* checkpoint) {
@@ -94,6 +112,7 @@ void CheckpointChannel::Take(Checkpoint* checkpoint) {
   checkpoint->device_bytes = Load(shared.device_bytes);
   checkpoint->pause = static_cast<Nanoseconds>(std::min<uint64_t>(Load(shared.pause_ns), kSecond));
   checkpoint->unflushed = Load(shared.unflushed) == 1;
+  checkpoint->flushing = Load(shared.flushing) == 1;
   checkpoint->pages.assign(rings_->staged_numbers(), rings_->staged_numbers() + pages);
   checkpoint->contents = rings_->staged_contents();
   checkpoint->deliver_heads.clear();

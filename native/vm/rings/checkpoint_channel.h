@@ -10,11 +10,18 @@
 
 namespace falcon {
 
+struct CheckpointRequest {
+  Nanoseconds wait = 0;
+  bool all_devices = false;
+  bool keep_writable = false;
+};
+
 struct Checkpoint {
   uint32_t status = FALCON_CHECKPOINT_FAILED;
   uint64_t device_bytes = 0;
   Nanoseconds pause = 0;
   bool unflushed = false;
+  bool flushing = false;
   std::vector<uint64_t> pages;                        // with the flags of the layout
   const std::byte* contents = nullptr;                // valid until the next request
   std::vector<uint64_t> deliver_heads, egress_tails;  // of each NIC
@@ -37,21 +44,28 @@ class CheckpointChannel {
   void LimitPages(size_t pages);
   void HoldDisks(bool hold);
 
-  void Request(Nanoseconds wait, bool all_devices, bool keep_writable);
+  void Request(const CheckpointRequest& request);
+  // QEMU may make this request itself, on one of these occasions.
+  void Offer(uint64_t occasions, const CheckpointRequest& request);
+  // Returns true if QEMU has accepted an offer, whose request is then outstanding.
+  bool Withdraw();
   // The outstanding request is due at once.
   void EndWait();
   [[nodiscard]] bool outstanding() const { return outstanding_; }
   // Frames that the guest sends from now on belong to the next epoch.
   [[nodiscard]] bool Answered() const;
-  // Only when Answered.
+  // Only when Answered, and after Withdraw.
   void Take(Checkpoint* checkpoint);
   // Frees the staged pages from `first` to `end` that lie beyond the budget.
   void FreeOvershoot(size_t first, size_t end);
 
  private:
+  void FillIn(const CheckpointRequest& request);
+
   const VmRings* rings_ = nullptr;
   uint64_t requested_ = 0;
   bool outstanding_ = false;
+  bool offered_ = false;
   bool large_frames_ = false;
   bool holds_disks_ = false;
 };

@@ -13,6 +13,7 @@
  * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
  * moves another frame through any deliver or egress ring, and rings. One request is outstanding at
  * a time, and every request is answered. falcond may shorten its `wait_us`, and then rings.
+ * With an `offer`, QEMU makes the request itself.
  *
  * Pages are numbered as in the dirty log: the main RAM, then the disks in their order. A page that
  * a checkpoint reports is not reported to falcon-dirty-collect, except with `keep_writable`. While
@@ -38,6 +39,12 @@ enum {
   FALCON_CHECKPOINT_NOT_RUNNING = 1, /* the guest is stopped, or about to be: ask again */
   FALCON_CHECKPOINT_TOO_LARGE = 2,   /* more than `capacity` pages */
   FALCON_CHECKPOINT_FAILED = 3, /* the dirty log is off, or a disk or a device cannot be read */
+};
+
+/* The occasions of an `offer`. */
+enum {
+  FALCON_OFFER_OUTPUT = 1, /* the guest has sent a frame */
+  FALCON_OFFER_FLUSH = 2,  /* it has begun a flush, and the last one was slow */
 };
 
 /*
@@ -97,6 +104,16 @@ typedef struct FalconCheckpoint {
   uint64_t unflushed;
   /* 1: plain TCP data in this NIC's deliver ring may end in a FalconLargeFrame. */
   uint64_t takes_large_frames;
+  /* 1: the checkpoint has a flush in flight, as a request to repeat. */
+  uint64_t flushing;
+  uint64_t pad1[5];
+
+  /*
+   * Unless 0, falcond has filled in a request without making it. On one of these occasions QEMU
+   * may exchange the word for 0, and then increments `requested`. falcond withdraws the offer by
+   * the same exchange. Neither rings.
+   */
+  uint64_t offer;
 } FalconCheckpoint;
 
 #endif /* FALCON_CHECKPOINT_LAYOUT_H */

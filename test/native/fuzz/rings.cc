@@ -114,7 +114,7 @@ class Link {
     const bool copied = deliver_.CopyWaiting(&frames);
     FALCON_CHECK(frames.size() <= kRingBytes);
     if (honest_) FALCON_CHECK(copied && frames.empty() == delivered_.empty());
-    if (!channel_.outstanding()) channel_.Request(0, false, false);
+    if (!channel_.outstanding()) channel_.Request({});
     if (!channel_.Answered()) return;
     Checkpoint checkpoint;
     channel_.Take(&checkpoint);

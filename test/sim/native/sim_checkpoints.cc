@@ -47,6 +47,15 @@ bool SimCheckpoints::Throttle(size_t dirty_pages) {
   return streaming() && dirty_pages >= shared_->budget / 2;
 }
 
+void SimCheckpoints::AcceptOffer(bool flushed) {
+  const uint64_t tail = rings_->shm()->ring[FALCON_RING_EGRESS].tail;
+  const uint64_t occasions = (std::exchange(egress_tail_, tail) != tail ? FALCON_OFFER_OUTPUT : 0) |
+                             (flushed ? FALCON_OFFER_FLUSH : 0);
+  if ((shared_->offer & occasions) == 0 || random_() % 2 == 0) return;
+  shared_->offer = 0;
+  ++shared_->requested;
+}
+
 bool SimCheckpoints::IsDue(Nanoseconds now) {
   if (!requested()) return false;
   if (due_at_ == 0) {

@@ -35,6 +35,8 @@ class SimCheckpoints {
 
   [[nodiscard]] bool streaming() const { return shared_->stream != 0; }
   [[nodiscard]] bool requested() const { return shared_->requested != shared_->completed; }
+  // Now and then, after new output or a flush.
+  void AcceptOffer(bool flushed);
   // A request is to be answered now.
   bool IsDue(Nanoseconds now);
   [[nodiscard]] bool Fits(size_t pages) const;
@@ -55,6 +57,7 @@ class SimCheckpoints {
   FalconCheckpoint* shared_;
   std::mt19937_64 random_;
   uint64_t stream_ = 0;
+  uint64_t egress_tail_ = 0;  // at the last AcceptOffer
   Pages collected_;
   Nanoseconds due_at_ = 0;  // 0: no request was seen
   std::vector<std::byte> devices_;

@@ -37,6 +37,7 @@ class SimDisk {
   // The same by another process, of which the guest does not learn.
   void Sync() { unflushed_.clear(); }
   // Whether there was a flush since the last call.
+  [[nodiscard]] bool flushed() const { return flushed_; }
   bool TakeFlushed() { return std::exchange(flushed_, false); }
   // Undoes a random half of the unflushed writes. Returns how many.
   size_t LosePower(uint64_t seed);

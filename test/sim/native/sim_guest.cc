@@ -180,6 +180,7 @@ int SimGuest::Poll(Nanoseconds now) {
     WritePage(kStatePage, 0, service_.frames());
     WritePage(kStatePage, 1, service_.digest());
   }
+  checkpoints_->AcceptOffer(service_.disk().flushed());
   if (Noise() % kQuiet != 0) return taken;
   for (uint64_t left = Noise() % kBurstPages; left > 0; --left) {
     const uint64_t place = Noise();
