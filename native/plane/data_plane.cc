@@ -170,7 +170,10 @@ void DataPlane::LogProgress(Nanoseconds now) {
 }
 
 int DataPlane::PollOnce(Nanoseconds now) {
-  if (events_.failed()) return stream_.PollStandby(now);
+  if (events_.failed()) {
+    port_.PollDirectInput();
+    return stream_.PollStandby(now);
+  }
   ++polls_;
   looks_ = 0;
   const bool quiet = fabric_->IsQuiet();
@@ -200,6 +203,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   // Delivery comes between an answer and the next request, so that a vm-sync gets its turn.
   done += stream_.PollSender(now);
   done += port_.PollDelivery(now);
+  port_.PollDirectInput();
   done += stream_.PollStandby(now);
   done += PollOutput(now);
   stream_.RequestIfDue(now);

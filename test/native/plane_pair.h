@@ -71,7 +71,8 @@ class Pair {
       ready_ = ready_ && OpenWal(member[i].storage, wal, &member[i].recovered, &member[i].wal).ok();
       member[i].fabric = network.MakeFabric(i);
       ready_ = ready_ && member[i].fabric->AddRegion(0, DataPlane::RegionBytes(options)).ok();
-      if (guests) ready_ = ready_ && member[i].rings.Make(1 << 20).ok();
+      const StagingSize staging{.budget = options.bypasses_log ? size_t{64} : 0};
+      if (guests) ready_ = ready_ && member[i].rings.Make(1 << 20, 1, staging).ok();
       member[i].plane = std::make_unique<DataPlane>(options, &clock, member[i].fabric.get(),
                                                     member[i].wal.get(), member[i].recovered,
                                                     guests ? &member[i].rings : nullptr, &wire);

@@ -1,6 +1,9 @@
 // With offloads the guest exchanges large frames, and the rings carry what a wire would.
+import { writeSync } from 'node:fs';
+
 import t, { type Test } from 'tap';
 
+import { openFile } from '../../src/lib/open-file.js';
 import { cannotRun, makeLab, RING_BYTES } from './lab.js';
 import { until } from './lines.js';
 import { offsetOf } from './stream.js';
@@ -225,6 +228,50 @@ void t.test('no byte is lost or repeated where the deliver ring wraps', { skip }
     const payload = ({ frame }: Packet): Buffer => frame.subarray(66);
     t.ok(Buffer.concat((await received()).map(payload)).equals(payload(offloaded({ seq, bytes }, MSS))));
   }
+});
+
+void t.test('plain TCP data goes straight to the NIC while falcond allows that', { skip }, async (t) => {
+  const { peer, nic, sent } = await start(t);
+  await nic.addReceiveBuffers(4);
+  const allow = async (mac: string): Promise<void> => {
+    using memory = openFile(await peer.memoryPath(), 'r+');
+    writeSync(memory.fd, Buffer.from(mac, 'hex'), 0, 6, offsetOf('directMac'));
+  };
+  const goesToFalcond = async (name: string, ...frames: Buffer[]): Promise<void> => {
+    const { produced } = await peer.state('ingress');
+    for (const frame of frames) await peer.inject(frame);
+    await until(name, async () => (await peer.state('ingress')).produced === produced + frames.length);
+    t.strictSame(hex(await peer.take('ingress', 10)), hex(frames), name);
+  };
+  const data = { seq: 5, bytes: 900 };
+  const mac = '525400123456';
+  await goesToFalcond('without permission', onWire(data));
+  await allow(mac);
+  for (const [name, frame] of Object.entries({
+    'to another address': onWire(data).fill(0x57, 5, 6),
+    "from the guest's address": onWire(data).fill(mac, 6, 12, 'hex'),
+    'on a VLAN': onWire({ ...data, vlan: true }),
+    'a FIN': onWire({ ...data, flags: ack | fin }),
+    damaged: onWire(data).fill(0, 100, 104),
+    truncated: onWire(data).subarray(0, -1),
+  }))
+    await goesToFalcond(name, frame);
+  await goesToFalcond('behind a frame that waits', onWire({ ...data, bytes: 0 }), onWire(data));
+  t.strictSame(await nic.received(), []);
+
+  const segments = [false, true, false, true, false].map((ipv6, seq) => ({ ...data, ipv6, seq }));
+  for (const segment of segments) await peer.inject(onWire(segment));
+  const headers = (frame: string): string => frame.slice(12, 28) + frame.slice(-66, -34);
+  const reports = await sent(segments.length);
+  t.ok(reports.every((report) => report.startsWith(Buffer.from('FALCON').toString('hex'))));
+  t.strictSame(
+    reports.map(headers),
+    hex(segments.map((segment) => onWire({ ...segment, bytes: 1 }))).map(headers),
+  );
+  await goesToFalcond('behind one that waits for a buffer', onWire(data));
+  await nic.addReceiveBuffers(1);
+  await until('the guest has all', async () => (await nic.used(0)) === segments.length);
+  t.strictSame(shown(await nic.received()), shown(segments.map(onWire).map(plain)));
 });
 
 void t.test('UDP is cut into datagrams or fragments', { skip }, async (t) => {

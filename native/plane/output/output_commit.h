@@ -116,6 +116,7 @@ class OutputCommit {
   // The guest gets input that no log has. What it acknowledges is then safe only in a checkpoint,
   // even if later input is logged again: a backup may still lack the earlier.
   void RequireCheckpoints() { checkpoints_only_ = !parts_.options->trusts_input; }
+  [[nodiscard]] bool requires_checkpoints() const { return checkpoints_only_; }
   // A client may have reset a connection, whose output then need not wait.
   void InputDelivered() { may_release_ = true; }
   // The number of the last frame that was taken.

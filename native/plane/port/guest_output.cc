@@ -42,7 +42,7 @@ int GuestPort::TakeEgress(Nanoseconds now) {
     // In this order: QEMU answers a checkpoint before it passes on a frame of the next epoch.
     if (frame.empty() || checkpoints_.Answered()) break;
     deliver_.BeginBurst();
-    flows_->FromGuest(frame, now);
+    if (!TakeDirectReport(frame, now)) flows_->FromGuest(frame, now);
     egress_.Pop();
   }
   egress_.Release();

@@ -150,6 +150,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
       hears_predecessor_ = false;
       break;
     }
+    checkpoints_.AllowDirectInput(nullptr);
     if (!TakeIngress(frame, now)) {
       ingress_blocked_ = true;  // no room: the tap waits
       break;
@@ -188,13 +189,17 @@ void GuestPort::ProposeOwn(Nanoseconds now) {
     queries.pop_front();
 }
 
+void GuestPort::NoteArrival(Frame frame) {
+  if (IsHeard(frame)) ++frames_heard_;
+  if (!isolated_ && frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
+    announcer_.Reached();
+}
+
 bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
   if (lan_.Take(frame, now)) return true;
   const bool leading = replication_->leading();
-  if (IsHeard(frame)) ++frames_heard_;
+  NoteArrival(frame);
   if (isolated_) return true;
-  if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
-    announcer_.Reached();
   size_t length = 0;
   const bool wanted = guest_ != GuestMode::kNone && !(hears_predecessor_ && IsOfGuest(frame)) &&
                       (leading ? admit_input_ && guest_ == GuestMode::kRunning : Pools());

@@ -107,6 +107,7 @@ class GuestPort final : private FlowSink {
   // ---- the parts of a round, in their order (data_plane.cc). Each returns how much was done.
   int PollIngress(Nanoseconds now);
   int PollDelivery(Nanoseconds now);
+  void PollDirectInput();
   int PollEgress(Nanoseconds now);
   void PollOutputs(Nanoseconds now);
   void PollLan(Nanoseconds now) {
@@ -219,6 +220,9 @@ class GuestPort final : private FlowSink {
   int DeliverQueued(Nanoseconds now);
   // False: the log has no room for it.
   bool TakeIngress(Frame frame, Nanoseconds now);
+  // False: the frame is the guest's, and no report of direct input.
+  bool TakeDirectReport(Frame frame, Nanoseconds now);
+  void NoteArrival(Frame frame);
   int PollTaps(Nanoseconds now);
   int TakeEgress(Nanoseconds now);
   int CommitEgress(Nanoseconds now);

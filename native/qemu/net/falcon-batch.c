@@ -51,10 +51,10 @@ static FalconExchange *exchange_of(FalconBatch *batch, const uint8_t *frame,
     return &batch->exchanges[sum % ARRAY_SIZE(batch->exchanges)];
 }
 
-void falcon_batch_note_input(FalconPort *port)
+void falcon_batch_note_input(FalconPort *port, const uint8_t *frame,
+                             size_t size)
 {
-    FalconExchange *exchange = exchange_of(&port->batch, port->frame,
-                                           port->frame_bytes);
+    FalconExchange *exchange = exchange_of(&port->batch, frame, size);
 
     if (exchange) {
         *exchange = (FalconExchange) { .asked_at = get_clock() };

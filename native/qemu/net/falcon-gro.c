@@ -34,8 +34,7 @@ static uint32_t pseudo_header_sum(const FalconTcpLayout *at, uint8_t *frame,
            (size - at->tcp);
 }
 
-/* The guest does not check a merged frame. */
-static bool is_intact(const FalconTcpLayout *at, uint8_t *frame, size_t size)
+bool falcon_tcp_is_intact(const FalconTcpLayout *at, uint8_t *frame, size_t size)
 {
     uint32_t sum = pseudo_header_sum(at, frame, size) +
                    falcon_checksum_add(size - at->tcp, frame + at->tcp);
@@ -135,10 +134,11 @@ bool falcon_gro_add(FalconGro *gro, uint8_t *next, size_t size)
         return false;
     }
     bytes = size - at.payload;
+    /* The guest does not check a merged frame. */
     if (bytes > gro->mss || gro->size + bytes - at.ip > UINT16_MAX ||
         !ip_continues(gro, next) || !tcp_continues(gro, next) ||
-        !is_intact(&at, next, size) ||
-        (gro->count == 1 && !is_intact(&at, gro->frame, gro->size))) {
+        !falcon_tcp_is_intact(&at, next, size) ||
+        (gro->count == 1 && !falcon_tcp_is_intact(&at, gro->frame, gro->size))) {
         return false;
     }
     memcpy(gro->frame + gro->size, next + at.payload, bytes);

@@ -78,6 +78,9 @@ bool falcon_find_tcp_data(FalconTcpLayout *at, const uint8_t *frame,
 /* Where the two addresses begin.  In such a segment the ports follow them. */
 size_t falcon_addresses_at(const FalconTcpLayout *at);
 
+/* Whether the IP and TCP checksums are right. */
+bool falcon_tcp_is_intact(const FalconTcpLayout *at, uint8_t *frame, size_t size);
+
 /* As net_checksum_add(), which goes byte by byte. */
 uint32_t falcon_checksum_add(size_t size, uint8_t *bytes);
 

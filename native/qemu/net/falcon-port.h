@@ -97,8 +97,12 @@ void falcon_egress_retry(FalconPort *port);
 
 void falcon_batch_init(FalconPort *port);
 
-/* frame[] is about to go to the NIC. */
-void falcon_batch_note_input(FalconPort *port);
+/* @frame is about to go to the NIC. */
+void falcon_batch_note_input(FalconPort *port, const uint8_t *frame,
+                             size_t size);
+
+/* @buf has a virtio-net header and a frame.  False: falcond has to get it. */
+bool falcon_deliver_directly(FalconPort *port, uint8_t *buf, size_t size);
 
 /* True if the NIC is to keep this frame.  Its queue is then flushed later. */
 bool falcon_batch_holds(FalconPort *port, const struct iovec *iov, int iovcnt);

@@ -10,7 +10,7 @@
  * into the ingress ring, falcond has it ordered by a log that the replicas
  * share, and what comes back in the deliver ring is what the guest sees.  What
  * the guest sends goes into the egress ring, and falcond decides whether the
- * network hears it.
+ * network hears it.  falcon-direct.c has the one exception, for input.
  *
  * A full ring stops its source and loses nothing: reading from the tap stops,
  * or the frame stays in QEMU's queue in front of the NIC's transmitter.  A NIC
@@ -222,21 +222,40 @@ bool falcon_ingress_ready(FalconPort *port)
     return true;
 }
 
-/* Reads are the main loop's largest cost under load, and need no lock. */
-ssize_t falcon_read_tap(int fd, uint8_t *buf, int hdr_len)
+static ssize_t falcon_complete_read(uint8_t *buf, ssize_t len, int hdr_len)
 {
     struct virtio_net_hdr hdr;
-    ssize_t len;
 
-    bql_unlock();
-    len = tap_read_packet(fd, buf, NET_BUFSIZE);
-    if (hdr_len && len > hdr_len) {
-        memcpy(&hdr, buf, sizeof(hdr));
-        len = hdr_len + falcon_complete_input(&hdr, buf + hdr_len,
-                                              len - hdr_len);
+    if (!hdr_len || len <= hdr_len) {
+        return len;
     }
-    bql_lock();
-    return len;
+    memcpy(&hdr, buf, sizeof(hdr));
+    return hdr_len + falcon_complete_input(&hdr, buf + hdr_len, len - hdr_len);
+}
+
+/* Reads are the main loop's largest cost under load, and need no lock. */
+ssize_t falcon_read_tap(FalconPort *port, int fd, uint8_t *buf, int hdr_len)
+{
+    int frames;
+
+    for (frames = 0; frames < FALCON_BURST_FRAMES; frames++) {
+        bool may_be_direct = port->offloads.enabled &&
+            hdr_len == sizeof(struct virtio_net_hdr) &&
+            qatomic_read(&port->conn.checkpoint->direct_mac);
+        ssize_t len;
+
+        bql_unlock();
+        len = tap_read_packet(fd, buf, NET_BUFSIZE);
+        len = may_be_direct ? len : falcon_complete_read(buf, len, hdr_len);
+        bql_lock();
+        if (!may_be_direct || len <= hdr_len) {
+            return len;
+        }
+        if (!falcon_deliver_directly(port, buf, len)) {
+            return falcon_complete_read(buf, len, hdr_len);
+        }
+    }
+    return 0;
 }
 
 void falcon_ingress(FalconPort *port, const uint8_t *buf, size_t size)
@@ -302,7 +321,7 @@ static size_t falcon_deliver_merge(FalconPort *port)
 
     falcon_gro_begin(&gro, &port->offloads, port->frame, port->frame_bytes);
     port->frame_bytes = gro.size;
-    falcon_batch_note_input(port);
+    falcon_batch_note_input(port, port->frame, port->frame_bytes);
     /* A corrupt record is reported when it is the oldest. */
     while (gro.open &&
            falcon_ring_peek_next(&port->deliver, port->scratch, &size) ==
@@ -324,7 +343,7 @@ static ssize_t falcon_send_to_nic(FalconPort *port)
         buf = (const uint8_t *)port + offsetof(FalconPort, hdr);
         size = sizeof(port->hdr) + falcon_deliver_merge(port);
     } else {
-        falcon_batch_note_input(port);
+        falcon_batch_note_input(port, port->frame, port->frame_bytes);
         if (net_peer_needs_padding(port->nc) &&
             eth_pad_short_frame(min_pkt, &min_pktsz, buf, size)) {
             buf = min_pkt;

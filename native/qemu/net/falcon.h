@@ -48,8 +48,10 @@ bool falcon_ingress_ready(FalconPort *port);
  * header of @hdr_len, and give it the form that the ingress ring has.  The big
  * QEMU lock is released meanwhile, so a vCPU or the migration thread may run.
  * Neither frees a port that is reading, and neither takes room in its ring.
+ * Frames that the NIC gets directly are skipped; after a burst of them it
+ * returns 0.
  */
-ssize_t falcon_read_tap(int fd, uint8_t *buf, int hdr_len);
+ssize_t falcon_read_tap(FalconPort *port, int fd, uint8_t *buf, int hdr_len);
 
 /*
  * Pass a frame that the network sent to falcond.  Only allowed after

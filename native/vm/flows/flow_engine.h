@@ -49,6 +49,7 @@ class FlowEngine final : public FlowTable {
   }
 
   [[nodiscard]] bool IsEmpty() const override { return index_.size() == 0; }
+  void NoteDirect(Frame frame, Nanoseconds now) override;
   void Inherit(std::span<std::byte> record, Nanoseconds now) override;
   Admission Admit(Frame frame, std::span<std::byte> normalised, size_t* length,
                   Nanoseconds now) override;
@@ -224,6 +225,7 @@ class FlowEngine final : public FlowTable {
   // A segment that is marked, or has no flow.
   void DeliverPassed(Frame frame, const Packet& packet, Flow* flow);
   // A segment of the guest that has no flow.
+  void NotePassedInput(const Packet& packet);
   void NotePassed(const Packet& packet);
 
   // ---- flow_room.cc

@@ -75,15 +75,28 @@ void FlowEngine::DeliverPassed(Frame frame, const Packet& packet, Flow* flow) {
     Remove(flow);
   }
   if (opens) ++counters_.passed;
-  if (packet.destination_port == options_.watched_port && MayPass(packet.destination_port)) {
-    if (opens && counters_.refuses_since == 0) counters_.refuses_since = now_;
-    // A request that comes again has been answered already, or is still owed.
-    if (packet.PayloadBytes() > 0 && !passed_requests_.Has(KeyOfClient(packet), packet.seq)) {
-      passed_requests_.Add(KeyOfClient(packet), packet.seq);
-      if (counters_.asked_since == 0) counters_.asked_since = now_;
-    }
-  }
+  NotePassedInput(packet);
   if (!SegmentsToGuest(frame, packet, nullptr)) ++counters_.dropped_to_guest;
+}
+
+void FlowEngine::NoteDirect(Frame frame, Nanoseconds now) {
+  const Packet packet = ParseFrame(frame);
+  if (packet.kind != PacketKind::kTcp) return;
+  now_ = now;
+  neighbours_.Learn(frame, packet);
+  stations_.Received(frame, packet);
+  NotePassedInput(packet);
+}
+
+void FlowEngine::NotePassedInput(const Packet& packet) {
+  if (packet.destination_port != options_.watched_port || !MayPass(packet.destination_port)) return;
+  const bool opens = packet.Has(kTcpSyn) && !packet.Has(kTcpAck);
+  if (opens && counters_.refuses_since == 0) counters_.refuses_since = now_;
+  // A request that comes again has been answered already, or is still owed.
+  if (packet.PayloadBytes() > 0 && !passed_requests_.Has(KeyOfClient(packet), packet.seq)) {
+    passed_requests_.Add(KeyOfClient(packet), packet.seq);
+    if (counters_.asked_since == 0) counters_.asked_since = now_;
+  }
 }
 
 void FlowEngine::NotePassed(const Packet& packet) {

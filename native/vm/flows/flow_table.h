@@ -166,6 +166,8 @@ class FlowTable {
   // to be delivered again, before any other; within OutputOptions::wait either the guest goes on or
   // the frame is taken all the same.
   virtual bool Deliver(Frame frame, Nanoseconds now) = 0;
+  // The guest has been given a segment that began like this one, past the table.
+  virtual void NoteDirect(Frame frame, Nanoseconds now) = 0;
   // Takes a frame that this replica's guest sent. Calls ToWire with what the client expects. On a
   // backup it also retains unacknowledged payload, and answers the guest's neighbour questions
   // through ToGuest.

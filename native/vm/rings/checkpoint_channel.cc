@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cstring>
 #include <utility>
 
 #include "os/check.h"
@@ -25,7 +26,7 @@ void Store(uint64_t& word, uint64_t value) {
 void CheckpointChannel::Attach(const VmRings* rings) {
   rings_ = rings;
   requested_ = 0;
-  outstanding_ = offered_ = large_frames_ = holds_disks_ = false;
+  outstanding_ = offered_ = large_frames_ = direct_input_ = holds_disks_ = false;
 }
 
 bool CheckpointChannel::supported() const {
@@ -49,6 +50,17 @@ bool CheckpointChannel::TakesLargeFrames(size_t card) const {
   const VmRings* rings = rings_;
   for (; rings != nullptr && card > 0; --card) rings = rings->next();
   return rings != nullptr && Load(rings->checkpoint()->takes_large_frames) == 1;
+}
+
+void CheckpointChannel::AllowDirectInput(const CardMacs* macs) {
+  if (std::exchange(direct_input_, macs != nullptr) == (macs != nullptr)) return;
+  size_t number = 0;
+  for (const VmRings* card = rings_; card != nullptr; card = card->next(), ++number) {
+    uint64_t mac = 0;
+    if (macs != nullptr && number < macs->count())
+      std::memcpy(&mac, macs->OfCard(number).data(), sizeof(Mac));
+    Store(card->checkpoint()->direct_mac, mac);
+  }
 }
 
 void CheckpointChannel::LimitPages(size_t pages) { Store(rings_->checkpoint()->page_limit, pages); }

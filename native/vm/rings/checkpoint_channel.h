@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "os/clock.h"
+#include "vm/packet/cards.h"
 #include "vm/rings/vm_rings.h"
 
 namespace falcon {
@@ -40,6 +41,8 @@ class CheckpointChannel {
   void SetStream(uint64_t stream);
   void AllowLargeFrames(bool allowed);
   [[nodiscard]] bool TakesLargeFrames(size_t card) const;
+  // Null: all input has to come through the rings.
+  void AllowDirectInput(const CardMacs* macs);
   // 0: only the budget stalls the guest.
   void LimitPages(size_t pages);
   void HoldDisks(bool hold);
@@ -67,6 +70,7 @@ class CheckpointChannel {
   bool outstanding_ = false;
   bool offered_ = false;
   bool large_frames_ = false;
+  bool direct_input_ = false;
   bool holds_disks_ = false;
 };
 

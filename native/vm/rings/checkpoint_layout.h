@@ -7,7 +7,7 @@
  *
  * A FalconCheckpoint lies at FALCON_CHECKPOINT_AT in the ring memory of every NIC (ring_layout.h).
  * The one with a `capacity` carries the requests, by that NIC's doorbells; of the others only
- * `large_frames`, `takes_large_frames` and the two ring positions are used.
+ * `large_frames`, `takes_large_frames`, `direct_mac` and the two ring positions are used.
  *
  * falcond fills in a request, increments `requested` and rings. QEMU pauses the vCPUs, copies the
  * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
@@ -57,6 +57,12 @@ typedef struct FalconLargeFrame {
   uint32_t magic;
   uint32_t mss;
 } FalconLargeFrame;
+
+/*
+ * The destination of a frame in the egress ring that only reports a segment of `direct_mac`, as a
+ * number in which the first byte is the lowest. The segment is cut behind its first byte of data.
+ */
+#define FALCON_DIRECT_REPORT_MAC 0x4e4f434c4146ULL /* "FALCON", locally administered */
 
 typedef struct FalconCheckpoint {
   /* fixed when the memory is made; offsets count from its start, and are page-aligned */
@@ -114,6 +120,12 @@ typedef struct FalconCheckpoint {
    * the same exchange. Neither rings.
    */
   uint64_t offer;
+  /*
+   * Unless 0, this NIC's address, as above. While the ingress and deliver rings are empty, QEMU may
+   * give the NIC plain TCP data that another station has sent to that address, and reports each
+   * segment. falcond clears the word before it takes a frame from the ingress ring.
+   */
+  uint64_t direct_mac;
 } FalconCheckpoint;
 
 #endif /* FALCON_CHECKPOINT_LAYOUT_H */
