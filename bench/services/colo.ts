@@ -67,6 +67,7 @@ const primaryObjects = [
 ];
 
 export class ColoPair extends PlainGuest {
+  readonly graceMs = limits.coloGraceMs;
   private readonly service: Setup['service'];
   private primaryMonitor = '';
 
@@ -115,7 +116,9 @@ async function withMonitor<T>(path: string, use: (qmp: QmpClient) => Promise<T>)
   const socket = connect(path);
   await once(socket, 'connect');
   try {
-    return await use(new QmpClient(socket));
+    return await use(
+      new QmpClient(socket, { greetingMs: limits.coloGraceMs, requestMs: limits.coloGraceMs }),
+    );
   } finally {
     socket.destroy();
   }

@@ -7,6 +7,8 @@ export const clientAddress = '10.77.1.100';
 export const limits = {
   buildMs: 1_800_000,
   commandMs: 240_000,
+  /** A COLO pair sometimes hangs for good. */
+  coloGraceMs: 8000,
   /** Until a service responds after its boot, or a cluster is protected. */
   readyMs: 180_000,
   /** Between a boot or a resync and the next measurement. */

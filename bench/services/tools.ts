@@ -10,6 +10,8 @@ import * as parse from './parsers.js';
 export interface ClientSite {
   readonly netns: string;
   readonly scratch: string;
+  /** How long a load may outlast its time before it counts as hung. The default is that of other commands. */
+  readonly graceMs?: number;
 }
 
 export interface ToolResult extends parse.Throughput {
@@ -23,8 +25,12 @@ export function inNamespace({ netns }: ClientSite, argv: readonly string[]): Arg
   return ['ip', 'netns', 'exec', netns, ...argv];
 }
 
+function limitMs({ graceMs = limits.commandMs }: ClientSite, seconds: number): number {
+  return seconds * 1000 + graceMs;
+}
+
 function run(site: ClientSite, argv: readonly string[], seconds = 0): Promise<string> {
-  return outputOf(inNamespace(site, argv), seconds * 1000 + limits.commandMs);
+  return outputOf(inNamespace(site, argv), limitMs(site, seconds));
 }
 
 const timedOut = 124;
@@ -36,10 +42,7 @@ export function redisBenchmark(options: string): Tool {
   const load = options.split(' ');
   return async (site, seconds) => {
     const timed = ['timeout', '--foreground', `${seconds}`, ...program, '-q', '-n', '999999999', ...load];
-    const { status, stdout, stderr } = await execute(
-      inNamespace(site, timed),
-      seconds * 1000 + limits.commandMs,
-    );
+    const { status, stdout, stderr } = await execute(inNamespace(site, timed), limitMs(site, seconds));
     if (status !== timedOut) throw new Error(`redis-benchmark exited with ${status}: ${stderr.trim()}`);
     const throughput = parse.redisThroughput(stdout, seconds);
     const count = Math.max(redisLatencyRequestsMin, Math.round(throughput.requests / 6));
