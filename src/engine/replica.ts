@@ -277,7 +277,7 @@ export class ReplicaEngine {
     if (this.maySleep()) pace.loadDetector.watch(now, progress);
     else pace.loadDetector.reset();
     const starved = this.vm.isCpuShort;
-    this.watchBackups(now, progress);
+    if (progress.role === 'leading') this.watchBackups(now, progress);
     this.detection.tick(now, progress, {
       load: pace.loadDetector.load,
       sleepMs: pace.sleepMs,

@@ -161,11 +161,11 @@ export class Detection {
   }
 
   /**
-   * Judges the silence of `servers`, after the peers' activity was recorded. Returns whether one of `inSync`
-   * is about to be silent, so that the next tick must not be late.
+   * A primary judges the silence of `servers`, after the peers' activity was recorded. Returns whether one of
+   * `inSync` is about to be silent, so that the next tick must not be late.
    */
   watchBackups(progress: PlaneProgress, servers: readonly NodeId[], inSync: readonly NodeId[]): boolean {
-    const sentAt = progress.role === 'leading' ? this.answeredAt(progress.leaseEndsAt) : null;
+    const sentAt = this.answeredAt(progress.leaseEndsAt);
     if (sentAt === null) return false;
     // The data plane may not have lowered the stretch yet.
     const answeredAt = Math.min(sentAt, this.ports.clock.now());

@@ -1,7 +1,7 @@
 /**
  * The primary's failure detector for its backups. A member is silent if it has not answered a heartbeat, and
- * a majority has answered one that was sent an election timeout later. So neither a stall of this host nor a
- * fault of its own link makes a member silent.
+ * a majority has answered one that was sent an election timeout later. So a stall of this host, or the loss of
+ * all its links, makes no member silent.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 
