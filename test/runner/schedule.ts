@@ -3,7 +3,7 @@
 /** Some long tests measure, or use fixed names and ports. */
 const exclusive = /^long\/(?!simulator\/)/;
 /** These keep two cores busy: several guests, or the test bed with two vCPUs. */
-const wide = /^(e2e\/(default|active|backups|transparency|immediate|demo)|softroce\/verbs)$/;
+const wide = /^(e2e\/(default|active|backups|transparency|demo)|softroce\/verbs)$/;
 /** These have no clock but their own. They also run at a low priority, one for each job, while other tests wait. */
 const simulated = /^sim\//;
 const backgroundNiceness = 13;

@@ -19,7 +19,7 @@ async function overlaps(names: readonly string[], jobs: number): Promise<string[
 }
 
 void t.test('each file runs once, and a larger machine runs more at a time', async (t) => {
-  const clusters = ['e2e/active', 'e2e/default', 'e2e/immediate'];
+  const clusters = ['e2e/active', 'e2e/default', 'e2e/transparency'];
   const names = [...clusters, ...Array.from({ length: 9 }, (_, i) => `qemu/${i}`)];
   for (const [jobs, clustersAtOnce] of [
     [1, 1],

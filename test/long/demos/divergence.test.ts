@@ -3,10 +3,10 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import type { DivergenceDemoReport } from '../../cluster/demo/divergence-report.js';
-import { repositoryRoot } from '../../src/lib/root.js';
-import { runLong } from '../support/live-cluster.js';
-import { whyNoNamespaces } from '../support/network.js';
+import type { DivergenceDemoReport } from '../../../cluster/demo/divergence-report.js';
+import { repositoryRoot } from '../../../src/lib/root.js';
+import { runLong } from '../../support/live-cluster.js';
+import { whyNoNamespaces } from '../../support/network.js';
 
 const cannot = whyNoNamespaces();
 const skip = cannot === null ? {} : { skip: cannot };
