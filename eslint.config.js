@@ -30,6 +30,11 @@ const restricted = [
   ),
 ];
 
+const wholeZod = {
+  selector: 'ImportDeclaration[importKind="value"][source.value="zod"] > ImportSpecifier[imported.name="z"]',
+  message: 'That puts all of zod and its locales into the bundles. Use `import * as z`.',
+};
+
 const release =
   'CallExpression:matches([callee.name=/^(closeSync|rmSync|clearTimeout|clearInterval)$/], [callee.property.name=/^(close|destroy|dispose|kill|release|remove|removeEventListener)$/])';
 const releaseInFinally = {
@@ -62,7 +67,10 @@ export default tseslint.config(
       'no-restricted-syntax': ['error', ...restricted],
     },
   },
-  { files: ['src/**/*.ts'], rules: { 'no-restricted-syntax': ['error', ...restricted, releaseInFinally] } },
+  {
+    files: ['src/**/*.ts'],
+    rules: { 'no-restricted-syntax': ['error', ...restricted, releaseInFinally, wholeZod] },
+  },
   {
     // The page brings the DOM's declarations into the one TypeScript project, where they would hide a missing variable.
     files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts', 'tools/**/*.ts'],

@@ -6,7 +6,7 @@
  */
 import { isIP, isIPv6, SocketAddress } from 'node:net';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 import { parsePort } from '../lib/bridge-port.js';

@@ -1,5 +1,5 @@
 /** Times and durations on the command line. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { FalconError } from '../lib/errors.js';
 

@@ -1,5 +1,5 @@
 /** Every request that `falcon-host serve` answers. Commands and the fleet's manager send them over ssh. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { HostFacts } from '../adapters/host-facts.js';
 import type { HostLink } from '../adapters/host/link-speed.js';

@@ -1,5 +1,5 @@
 /** What a command expects of a replica that it stops or restarts. stop-guard.ts checks it on the host. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const stopConditionSchema = z.object({
   when: z

@@ -3,7 +3,7 @@ import { statSync } from 'node:fs';
 import { readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 import type { ImageFormat } from '../lib/file-kinds.js';

@@ -1,7 +1,7 @@
 /** Reads a NoCloud seed. A guest can write to its seed, so nothing in it is trusted. */
 import { readFileSync } from 'node:fs';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 import { type CloudInit, seedVolumeId } from './cloud-init-seed.js';

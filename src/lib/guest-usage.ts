@@ -1,5 +1,5 @@
 /** What a guest uses, and the addresses that its agent reports. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const count = z.number().nonnegative();
 

@@ -1,5 +1,5 @@
 /** What a member stores about its disks. The modules of src/adapters/disks have the rules. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { DiskLayout } from '../guest/record.js';
 import { diskContents } from '../lib/disks.js';

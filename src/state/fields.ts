@@ -1,5 +1,5 @@
 /** What the schemas of stored state are made of. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const count = z.int().min(0);
 

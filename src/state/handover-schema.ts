@@ -1,5 +1,5 @@
 /** The record of a guest's move between libvirt and a replica. src/operations/libvirt/handover.ts has the rules. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 const releaseSchema = z
   .object({

@@ -1,5 +1,5 @@
 /** What a node stores about its place in the cluster. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { decodeSafetyState } from '../consensus/safety.js';
 import { fitsDays } from '../guest/schedule.js';

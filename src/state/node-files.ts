@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { uefiVariablesName } from '../lib/disks.js';
 import { readRecord, replaceFile, replaceFileAsync } from '../lib/forced-file.js';

@@ -1,5 +1,5 @@
 /** Checks the cluster record (src/guest/record.ts) as it comes from a file, the log or a peer. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { RecordEntry } from '../guest/record.js';
 import type { ShapeOffer } from '../guest/shape.js';

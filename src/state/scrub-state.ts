@@ -1,5 +1,5 @@
 /** How far the scrub has come, and what it has found. The primary sends this to the servers, and each stores it. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';

@@ -1,5 +1,5 @@
 /** The OpenAPI 3.1 description, generated from the routes and their zod schemas. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { apiPrefix, type Route } from './route.js';
 import { errorBody } from './schemas.js';

@@ -1,5 +1,5 @@
 /** Every route of the HTTP API. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';

@@ -1,5 +1,5 @@
 /** The bodies of the HTTP API. The server, the page and the OpenAPI description all take their shapes from here. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { healthStates } from '../api/admin/health.js';
 import type { Parsed } from '../api/schema.js';

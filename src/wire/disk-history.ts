@@ -1,5 +1,5 @@
 /** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and as it is stored. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { isCount } from './unpacked.js';
 

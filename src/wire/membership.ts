@@ -2,7 +2,7 @@
  * The membership, as encoded in the log, in control messages, in hellos and on disk. The rules for changing
  * it are in src/consensus/membership.ts.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 

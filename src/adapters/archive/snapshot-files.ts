@@ -2,7 +2,7 @@
 import { readFile, statfs, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';

@@ -1,7 +1,7 @@
 /** Parses what arrives from the guest agent. The guest decides what that is, so nothing here trusts it. */
 import { isIP } from 'node:net';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import type { GuestAddress } from '../../lib/guest-usage.js';

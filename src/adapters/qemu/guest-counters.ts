@@ -1,5 +1,5 @@
 /** Reads a running guest's counters, from QEMU's monitor and from proc(5). None of it interrupts a vCPU or waits for storage. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { GuestUsage } from '../../lib/guest-usage.js';
 import { readTrimmed } from '../../lib/optional-file.js';

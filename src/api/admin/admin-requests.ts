@@ -1,5 +1,5 @@
 /** Every request that a daemon answers on its admin socket. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { departureReasons } from '../../guest/departure.js';
 import type { Branch } from '../../guest/disk-changes.js';

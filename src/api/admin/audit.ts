@@ -1,5 +1,5 @@
 /** The result of the `audit` request, and of QEMU's `falcon-audit`. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const auditResultSchema = z.object({
   /** Checkpoints that are still to be audited. */

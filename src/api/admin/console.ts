@@ -8,7 +8,7 @@
  */
 import type { Duplex } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { ByteReader } from '../../lib/byte-reader.js';

@@ -1,5 +1,5 @@
 /** What an operator may ask of the manager of a fleet. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { providers, scopeKinds } from '../../fleet/types.js';
 import { bounds } from '../../lib/bounds.js';

@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';

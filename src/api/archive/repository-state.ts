@@ -1,5 +1,5 @@
 /** What a repository records beside its points, as `falcon points status` reports and changes it. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { Schedule } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,5 +1,5 @@
 /** The sections of the configuration that describe the members, their timing, the log and the fabric. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import {

@@ -5,7 +5,7 @@
  * and an error names its path. So are the relations between fields on which safety rests: for example, a
  * lease must expire before any member may start an election.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { addressesOf, pathsBetween } from '../../paths/pairs.js';

@@ -1,5 +1,5 @@
 /** The `vm.domain` section of the configuration (src/lib/domain.ts). */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import {
   deviceObjections,

@@ -1,7 +1,7 @@
 /** The `guard` section of the configuration: what is monitored, and when the guard acts. */
 import { isAbsolute } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { defaultBounds } from '../../lib/bounds.js';
 import { integer, interfaceName, list, milliseconds, text } from '../fields.js';

@@ -5,7 +5,7 @@
  */
 import { randomUUID } from 'node:crypto';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';

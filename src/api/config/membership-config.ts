@@ -1,5 +1,5 @@
 /** The `membership` section of falcon.json. It appears with the first change of the members, and only Falcon writes it. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { nodeSchema } from './cluster-config.js';

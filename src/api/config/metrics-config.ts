@@ -1,5 +1,5 @@
 /** The `metrics` section of the configuration. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { NodeConfig } from './cluster-config.js';
 import { ipv4Address, tcpPort } from '../fields.js';

@@ -1,5 +1,5 @@
 /** The `output` section of the configuration: when output is released, and how it is compared. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { releaseModes } from '../../lib/release-mode.js';

@@ -1,5 +1,5 @@
 /** The `placement` section of the configuration, and `nodes[].priority`. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { PlacementOptions } from '../../guest/leader-placement.js';
 import type { NodeConfig } from './cluster-config.js';

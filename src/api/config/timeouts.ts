@@ -2,7 +2,7 @@
  * The `timeouts` section of the configuration: the bounds that an operator may change for slow hosts.
  * Leases and elections, on which safety rests, are in `timing`.
  */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import {
   type Bounds,

@@ -1,7 +1,7 @@
 /** The part of the configuration that describes the VM. */
 import { isIP } from 'node:net';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { cpuModelPattern, featureObjection } from '../../lib/cpu-models.js';

@@ -1,7 +1,7 @@
 /** The part of the configuration that changes through the log: memory, vCPUs, disks and NICs (src/guest/shape.ts). */
 import { createHash } from 'node:crypto';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { Shape, ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { ArchiveFindings } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,6 +1,6 @@
 /** Fetches the primary's verdict and the guest's usage over the replication link, for a command on a host that cannot reach the primary by ssh. */
 import { pack, unpack } from 'msgpackr';
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { NodeId } from '../../consensus/types.js';
 import { memberStandings, outages, type Verdict } from '../../guest/verdict.js';

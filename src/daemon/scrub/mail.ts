@@ -1,6 +1,6 @@
 /** The scrub's control messages: a tag byte, and a msgpack map. Each is a few KiB, and may be lost. */
 import { pack, unpack } from 'msgpackr';
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { mailTags } from '../../wire/engine-mail.js';

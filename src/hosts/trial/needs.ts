@@ -1,5 +1,5 @@
 /** What a command is about to require of a host, beyond its configuration. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 export const needsSchema = z.object({
   dataBytes: z.int().min(0).default(0).describe("The data that must fit where the VM's disks are."),

@@ -1,5 +1,5 @@
 /** The way back from a repository to the sender of a backup, for the digests that deltas need (archive-stream.ts). */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { ChunkDigests } from '../../adapters/archive/delta-reference.js';
 import { Work } from './work.js';

@@ -3,7 +3,7 @@ import { basename } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { recoverStaging } from '../../adapters/archive/archive-staging.js';
 import type { ArchiveTarget } from '../../api/archive/target.js';

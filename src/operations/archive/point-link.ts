@@ -4,7 +4,7 @@
  */
 import type { Readable, Writable } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { Range } from '../../adapters/archive/archive-filter.js';
 import {

@@ -1,5 +1,5 @@
 /** What is reported of the points of a repository. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { consistencies } from '../../api/archive/manifest.js';
 import type { Catalog, Point, PointFile } from './catalog.js';

@@ -1,5 +1,5 @@
 /** The progress and the warnings of a command that serves a repository over ssh, on their way to its client. */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { monotonicMs } from '../../lib/time.js';

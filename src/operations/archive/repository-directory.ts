@@ -12,7 +12,7 @@ import {
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { type Lock, takeLock } from '../../adapters/lock.js';
 import { type BackupManifest, manifestSuffix } from '../../api/archive/manifest.js';

@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import { PassThrough, type Readable, type Writable } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { requireBackupTools } from '../../adapters/archive/archive-tool.js';
 import { qcow2Writer } from '../../adapters/archive/image-writer.js';

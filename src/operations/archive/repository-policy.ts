@@ -4,7 +4,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { followerSchema } from '../../api/archive/repository-state.js';
 import { bounds } from '../../lib/bounds.js';

@@ -3,7 +3,7 @@ import { existsSync, lstatSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { PassThrough } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import type { Lock } from '../../adapters/lock.js';
 import { recoverStaging } from '../../adapters/archive/archive-staging.js';

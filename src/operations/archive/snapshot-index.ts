@@ -5,7 +5,7 @@
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { takeLock } from '../../adapters/lock.js';
 import { pointName } from '../../api/archive/manifest.js';

@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { pointName } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';

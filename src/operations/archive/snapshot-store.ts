@@ -1,5 +1,5 @@
 /** This machine's copy of a VM's own repository, and how it follows the index (snapshot-index.ts). */
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { isSnapshotRepository } from '../../api/archive/snapshot-paths.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

@@ -1,7 +1,7 @@
 /** A restored VM has the addresses and the identity of its original. The two must not run on one network unnoticed. */
 import { join } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { type ClusterPlace, loadConfig } from '../../api/directory/cluster.js';
 import { usesNamespaces } from '../../api/host/lifecycle.js';

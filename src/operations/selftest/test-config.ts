@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { dirname, basename } from 'node:path';
 
-import { z } from 'zod';
+import * as z from 'zod';
 
 import { readConfigJson } from '../../api/directory/cluster.js';
 import { type ClusterConfig, clusterSizes, configSchema } from '../../api/config/config.js';
