@@ -8,6 +8,10 @@
 #include "os/prefetch.h"
 #include "os/worker_pool.h"
 
+#if defined(__x86_64__)
+#include <immintrin.h>
+#endif
+
 namespace falcon {
 namespace {
 
@@ -28,8 +32,32 @@ struct PageHeader {
   uint64_t mask;
 };
 
+#if defined(__x86_64__)
+// Both pages are usually in another core's cache. The processor's own prefetcher stops at the end
+// of a page, and the next one to compare follows `other`.
+__attribute__((target("avx2"))) uint64_t DifferingBlocksAvx2(const std::byte* one,
+                                                             const std::byte* other) {
+  uint64_t mask = 0;
+  for (size_t block = 0; block < kBlocks; ++block, one += kBlockSize, other += kBlockSize) {
+    __builtin_prefetch(other + kPageBytes);
+    __m256i a[2];
+    __m256i b[2];
+    for (size_t half = 0; half < 2; ++half) {
+      std::memcpy(&a[half], one + half * sizeof(__m256i), sizeof(__m256i));
+      std::memcpy(&b[half], other + half * sizeof(__m256i), sizeof(__m256i));
+    }
+    const __m256i difference = (a[0] ^ b[0]) | (a[1] ^ b[1]);
+    mask |= static_cast<uint64_t>(_mm256_testz_si256(difference, difference) == 0) << block;
+  }
+  return mask;
+}
+#endif
+
 // Without a branch or a call for each block, so that the compiler uses vector instructions.
 uint64_t DifferingBlocks(const std::byte* one, const std::byte* other) {
+#if defined(__x86_64__)
+  if (__builtin_cpu_supports("avx2") != 0) return DifferingBlocksAvx2(one, other);
+#endif
   uint64_t mask = 0;
   for (size_t block = 0; block < kBlocks; ++block, one += kBlockSize, other += kBlockSize) {
     uint64_t difference = 0;
