@@ -39,7 +39,7 @@ __attribute__((target("avx2"))) uint64_t DifferingBlocksAvx2(const std::byte* on
                                                              const std::byte* other) {
   uint64_t mask = 0;
   for (size_t block = 0; block < kBlocks; ++block, one += kBlockSize, other += kBlockSize) {
-    __builtin_prefetch(other + kPageBytes);
+    PrefetchLine(other + kPageBytes);
     __m256i a[2];
     __m256i b[2];
     for (size_t half = 0; half < 2; ++half) {
